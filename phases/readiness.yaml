@@ -10,7 +10,7 @@ baseline: 30s                # long enough for the hundred fsyncs that judge etc
 phases:
   - name: soak
     kind: soak
-    placement: {role: worker, avoid_etcd: true, max_count: 200}
+    placement: {role: worker, avoid_etcd: true, max_count: 60}  # of more workers, these are a sample
     warm_up: 5s
     hold: 5m                 # one window of Kubernetes' SLOs
     cool_down: 20s           # long enough to see latency return to the baseline

@@ -11,9 +11,7 @@ from stressor.base.errors import ExitCode
 
 PROBE_TOLERANCE, PROBE_TOLERANCE_MS = 0.15, 1
 MIN_RATE_SHARE = 0.9
-SUITE_LIMIT_MINUTES = 50
-STOCK_LAB_GAPS = ["disk_eviction"]
-"""The kubelets of the `stock` lab have no eviction threshold for inodes."""
+SUITE_LIMIT_MINUTES = 38
 SLOW_LAB_CODES = {"fsync-rate-below-minimum", "fsync-p99-above-limit"}
 """The lab may really be too slow for etcd's limits. No other tool checks that, so these failures decide nothing."""
 SLOW_BURST_CODE = "kubelet-startup-slow"
@@ -89,11 +87,9 @@ def evaluate_healthy(data: Data) -> Evaluation:
 
 
 def evaluate_suite(data: Data) -> Evaluation:
-    first, repaired = data["first"], data["repaired"]
-    gaps = ", ".join(f"`{code}`" for code in first["gaps"]) or "no gap"
-    text = f"{data['took_s'] / 60:.1f} minutes; {first['verdict']} ({gaps}); {repaired['verdict']} after the remedy"
-    has_true_gaps = (data["exit_code"], first["gaps"]) == (ExitCode.FAILED, STOCK_LAB_GAPS)
-    return text, has_true_gaps and repaired["verdict"] == "READY" and data["took_s"] <= 60 * SUITE_LIMIT_MINUTES
+    gaps = f" ({', '.join(f'`{code}`' for code in data['gaps'])})" if data["gaps"] else ""
+    text = f"{data['took_s'] / 60:.1f} minutes; {data['verdict']}{gaps}"
+    return text, data["verdict"] == "READY" and data["took_s"] <= 60 * SUITE_LIMIT_MINUTES
 
 
 def _evaluate_soak_faults(data: Data) -> Evaluation:
@@ -130,7 +126,7 @@ CASES = (
         "suite",
         "The suite staging-full",
         Job.READINESS,
-        f"{SUITE_LIMIT_MINUTES} minutes; only the lab's own fault, then READY",
+        f"{SUITE_LIMIT_MINUTES} minutes, READY",
         evaluate_suite,
     ),
     Case("healthy", "Runs on a healthy lab", Job.READINESS, "1 inconclusive, none failed or stopped", evaluate_healthy),

@@ -47,11 +47,18 @@ def start_soak(lab, folder, **changes):
     return lab.start(path, log=path.with_suffix(".log"), nodes=WORKERS)
 
 
+def has_granted_requests(run):
+    kinds = run.list_kinds()
+    return "effect.GrantRequests" in kinds[kinds.index("effect.AddLoad") :]
+
+
 def test_i5_abort_proves_all_six_parts_dead(stock, tmp_path):
     gates = [{"signal": "etcd_wal_fsync_slow_count", "above": 20}]
     run = start_soak(stock, tmp_path, baseline="1s", idle_pods=1, gates=gates)
     try:
-        run.wait_kind("effect.GrantRequests", 60.0)
+        # The idle pods are granted first, and the API requests once all other load runs.
+        run.wait_kind("effect.AddLoad", 60.0)
+        wait_for(lambda: has_granted_requests(run) or time.sleep(1), 60.0, run.read_output)
         for host in WORKERS:
             programs = {entry.partition(":")[2] for entry in stock.list_marked_processes(host, run.name)}
             assert programs >= {"stress-ng", "fio", "sleep", "iperf3"}

@@ -95,9 +95,8 @@ def make_second_attempt(**changes):
     return make_attempts(PASSED, PASSED | changes)
 
 
-def make_suite(*gaps, repaired="READY", took_s=3000):
-    first = {"verdict": "NOT READY", "gaps": list(gaps)}
-    return [{"exit_code": 7, "took_s": took_s, "first": first, "repaired": {"verdict": repaired}}]
+def make_suite(*gaps, took_s=2280):
+    return [{"took_s": took_s, "verdict": "NOT READY" if gaps else "READY", "gaps": list(gaps)}]
 
 
 def make_transcript(*last_exit_codes):
@@ -125,10 +124,9 @@ def make_transcript(*last_exit_codes):
         ("Runs on a healthy lab", [{"disk": {"exit_codes": [7]}}], Status.MISSED),
         ("Runs on a healthy lab", [{"disk": {"exit_codes": [7], "causes": [SLOW_FSYNC]}}], Status.UNDECIDED),
         ("Runs on a healthy lab", [{"disk": {"exit_codes": [7], "causes": [SLOW_FSYNC, RESTART]}}], Status.MISSED),
-        ("The suite staging-full", make_suite("disk_eviction"), Status.MET),
-        ("The suite staging-full", make_suite("disk_eviction", took_s=3001), Status.MISSED),
-        ("The suite staging-full", make_suite("disk_eviction", "hold"), Status.MISSED),
-        ("The suite staging-full", make_suite("disk_eviction", repaired="CANNOT TELL"), Status.MISSED),
+        ("The suite staging-full", make_suite(), Status.MET),
+        ("The suite staging-full", make_suite(took_s=2281), Status.MISSED),
+        ("The suite staging-full", make_suite("hold"), Status.MISSED),
         ("Fault simulation", [{"seeds": 1000, "mutants": {"a": "seed 0"}}], Status.UNDECIDED),
         ("Quick start", make_attempts(UNFINISHED, PASSED, STOLEN, STOLEN, PASSED), Status.MET),
         ("Quick start", make_attempts(PASSED, STOLEN, STOLEN, STOLEN, PASSED), Status.MISSED),

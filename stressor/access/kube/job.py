@@ -382,9 +382,12 @@ def _build_container(
 
 def _build_resources(needs: LoadRequirements) -> Manifest:
     return {
-        "requests": {"cpu": f"{math.ceil(needs.cpu_request_cores * 1000)}m", "memory": str(needs.memory_request_bytes)},
+        "requests": {
+            "cpu": f"{math.ceil(round(needs.cpu_request_cores * 1000, 6))}m",
+            "memory": str(needs.memory_request_bytes),
+        },
         "limits": {
-            "cpu": f"{math.ceil(needs.cpu_limit_cores * 1000)}m",
+            "cpu": f"{math.ceil(round(needs.cpu_limit_cores * 1000, 6))}m",
             "memory": str(needs.memory_limit_bytes),
             "ephemeral-storage": str(get_ephemeral_limit_bytes(needs)),
         },

@@ -14,6 +14,8 @@ NEED = "need"
 """The parameter that makes a soak the hold of the need."""
 MIN_HOLD_S = 300.0
 """One window of Kubernetes' SLOs."""
+MAX_LOADED_WORKERS = 60
+"""Each gets two Jobs at once, which must all start within 40 s, and the Job controller keeps up with three a second."""
 
 DEFAULT_PODS_PER_WORKER, DEFAULT_API_PER_S = 30, 20.0
 """Kubernetes' scalability tests run 30 pods on each node, and its SLOs assume up to 20 changes a second."""
@@ -40,7 +42,7 @@ class NeedLoad(StrEnum):
     POD_STARTS = "pod-starts"
     """Pods a second on all workers together."""
     CPU = "cpu"
-    """Cores on each worker. What was delivered is the lowest worker's."""
+    """Cores on the smallest worker. A larger worker must deliver the same share of its own level."""
     MEMORY = "memory"
     """Bytes on each worker, likewise."""
     TRAFFIC = "traffic"

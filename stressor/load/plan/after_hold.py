@@ -8,8 +8,7 @@ from stressor.base.model.hosts import Inventory
 from stressor.engine.controller.traits import LoadOrigin
 from stressor.load.plan.placement import select_nodes
 from stressor.measure.report.model import Requirements
-from stressor.measure.workloads.density.spec import MAX_PODS, MIN_PODS
-from stressor.measure.workloads.network.spec import MAX_RATE_MBPS
+from stressor.measure.workloads.base.need_params import MAX_BURST_PODS, MAX_RATE_MBPS, MIN_BURST_PODS
 
 _MAX_BURST_WORKERS = 200
 """As in the hold."""
@@ -39,7 +38,7 @@ def describe_limits(requirements: Requirements, inventory: Inventory) -> list[st
     if count := requirements.burst_pods:
         workers, pods_per_worker = _spread_burst(count, inventory)
         if workers * pods_per_worker < count:
-            most = f"{workers * pods_per_worker} ({MAX_PODS} on each worker)"
+            most = f"{workers * pods_per_worker} ({MAX_BURST_PODS} on each worker)"
             limits.append(f"a burst of {count} pods is required, but stressor starts at most {most}")
     return limits
 
@@ -99,7 +98,7 @@ def _spread_burst(count: int, inventory: Inventory) -> tuple[int, int]:
     """Return the number of workers, and the pods on each."""
     placement = NodeSelectionEntry(role="worker", max_count=_MAX_BURST_WORKERS, avoid_etcd=True)
     available = len(select_nodes(placement, inventory, (), LoadOrigin.PODS))
-    pods_per_worker = max(MIN_PODS, math.ceil(count / max(1, available)))
+    pods_per_worker = max(MIN_BURST_PODS, math.ceil(count / max(1, available)))
     # Rounding up on every worker would start far more pods than are required.
     workers = min(max(1, available), math.ceil(count / pods_per_worker))
-    return workers, min(pods_per_worker, MAX_PODS)
+    return workers, min(pods_per_worker, MAX_BURST_PODS)

@@ -4,6 +4,7 @@ With nodes of different sizes the smallest counts. A level stays a percentage if
 can be shown and saved, but not run.
 """
 
+import json
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -137,26 +138,46 @@ def _resolve_stages(phase: Phase, usable: UsableByHost) -> Phase:
 
 
 def _resolve_need(phase: Phase, usable: UsableByHost) -> Phase:
-    """A share is of what is free on the smallest node. An amount that it does not have is lowered to what it has."""
-    params = dict(phase.params)
-    cores = find_smallest_amount(map_usable_amounts(phase, _CPU, usable))
-    size_bytes = find_smallest_amount(map_usable_amounts(phase, _MEMORY, usable))
-    if cores is not None and size_bytes is not None:
-        # What other pods request is not free, even while they leave it unused.
-        unrequested = [free.cpu_cores for node in phase.nodes if (free := usable[node].free)]
-        free_cores = min([cores, *(amount for amount in unrequested if amount is not None)])
-        # The idle pods need memory too, whatever they request.
-        pods = max(map(need_params.count_pods, need_params.read_layout(params).values()), default=0)
-        free_bytes = max(_MEMORY.minimum, size_bytes - pods * IDLE_POD.memory_request_bytes)
-        needed_cores = round(_resolve_amount(_CPU, params.pop("cpu"), free_cores), 2)
-        needed_bytes = int(_resolve_amount(_MEMORY, params["bytes"], free_bytes)) // MIB * MIB
-        params |= _CPU.build_params(min(needed_cores, cores))
-        params |= _MEMORY.build_params(min(needed_bytes, free_bytes))
-        params |= {need_params.NEEDED_CORES: needed_cores, need_params.NEEDED_BYTES: needed_bytes}
-    phase = _allow_time_for(phase, _MEMORY, _MEMORY.measure_params(params))
+    """A share is of what is free on each node. An amount that the smallest node lacks is lowered to what it has."""
+    params, largest_bytes = dict(phase.params), 0.0
+    free_by_node = {node: free for node in phase.nodes if (free := _find_free_amounts(params, node, usable))}
+    if len(free_by_node) == len(phase.nodes):
+        cpu, memory = params.pop("cpu"), params["bytes"]
+        most_cores = find_smallest_amount(map_usable_amounts(phase, _CPU, usable)) or 0.0
+        least_cores, least_bytes = (min(amounts) for amounts in zip(*free_by_node.values(), strict=True))
+
+        def build_levels(free_cores: float, free_bytes: float) -> Params:
+            cores, size_bytes = _resolve_amount(_CPU, cpu, free_cores), _resolve_amount(_MEMORY, memory, free_bytes)
+            return {
+                **_CPU.build_params(cores if is_relative(cpu) else min(cores, most_cores)),
+                **_MEMORY.build_params(size_bytes if is_relative(memory) else min(size_bytes, least_bytes)),
+            }
+
+        smallest = build_levels(least_cores, least_bytes)
+        levels = {node: build_levels(*free) for node, free in free_by_node.items()}
+        if larger := {node: level for node, level in levels.items() if level != smallest}:
+            params[need_params.NODE_LEVELS] = json.dumps(larger, separators=(",", ":"))
+        largest_bytes = max(map(_MEMORY.measure_params, levels.values()))
+        params |= smallest
+        params[need_params.NEEDED_CORES] = round(_resolve_amount(_CPU, cpu, least_cores), 2)
+        params[need_params.NEEDED_BYTES] = int(_resolve_amount(_MEMORY, memory, least_bytes)) // MIB * MIB
+    phase = _allow_time_for(phase, _MEMORY, largest_bytes)
     added_s = max(0.0, estimate_rise_s(params) - phase.warm_up_s)
     phase = replace(phase, warm_up_s=phase.warm_up_s + added_s, deadline_s=phase.deadline_s + added_s)
     return replace(phase, params={}, steps=(params,))
+
+
+def _find_free_amounts(params: Params, node: str, usable: UsableByHost) -> tuple[float, float] | None:
+    """Return the cores and bytes that are free on a node beside the need's pods, or None if either is unknown."""
+    resources = usable.get(node, UsableResources())
+    if resources.cpu_cores is None or resources.memory_bytes is None:
+        return None
+    # What other pods request is not free, even while they leave it unused.
+    unrequested = resources.free.cpu_cores if resources.free else None
+    cores = resources.cpu_cores if unrequested is None else min(resources.cpu_cores, unrequested)
+    # The idle pods need memory too, whatever they request.
+    pods = need_params.count_pods(need_params.read_layout(params).get(node, ()))
+    return cores, max(_MEMORY.minimum, resources.memory_bytes - pods * IDLE_POD.memory_request_bytes)
 
 
 def _resolve_amount(scale: LoadScale, value: ParamValue, free: float) -> float:

@@ -16,6 +16,7 @@ from stressor.base.model.hosts import Inventory
 from stressor.base.model.plans import ParamValue, Phase, Plan, Step, Suite
 from stressor.load.plan.after_hold import list_phases_after_hold
 from stressor.load.plan.stages import STAGES_KEY
+from stressor.measure.probe.planning import list_probe_hosts
 from stressor.measure.report.model import Requirements
 from stressor.measure.soak.need import describe_planned_need
 from stressor.measure.soak.stages import DEFAULT_API_WRITES, LEVEL_PARAMS
@@ -28,7 +29,11 @@ from stressor.measure.workloads.base.soak_part import (
     MAX_CHURN_PER_S,
     MAX_REQUESTS_PER_S,
     MIN_CHURN_PER_S,
+    NO_API,
 )
+
+_LOCAL_RATE_FACTOR = 1.05
+"""This machine sends nothing until the guards see the other load, and its rate counts over that time too."""
 
 
 def has_need(phase: Phase) -> bool:
@@ -79,22 +84,29 @@ def apply_requirements(phase: Phase, requirements: Requirements, inventory: Inve
         "cpu": cpu,
         "bytes": memory,
         CHURN_PER_S: min(churn_per_s, MAX_CHURN_PER_S),
+        API_PER_S: min(math.ceil(api_per_s), MAX_API_PER_S),
+        API_WRITES: DEFAULT_API_WRITES,
         "service_traffic": True,
         need_params.NEEDED_CPU: cpu,
         need_params.NEEDED_MEMORY: memory,
         need_params.NEEDED_API: api_per_s,
         need_params.NEEDED_STARTS: starts_per_s,
     }
-    if inventory is not None and inventory.workers_only:
-        # Pods may load only API servers that stressor watches, so it sends the requests itself.
-        params["requests_per_s"] = min(math.ceil(api_per_s), MAX_REQUESTS_PER_S)
-    else:
-        params |= {API_PER_S: min(math.ceil(api_per_s), MAX_API_PER_S), API_WRITES: DEFAULT_API_WRITES}
     if requirements.pods:
         pods = (RequiredPods(entry.count, entry.cpu_millicores, entry.memory_bytes) for entry in requirements.pods)
         params[need_params.REQUIRED_PODS] = need_params.format_pods(pods)
         params[need_params.SURVIVES_LOSS] = any(entry.with_one_worker_lost for entry in requirements.pods)
-    return replace(phase, params={**phase.params, **params})
+    phase = replace(phase, params={**phase.params, **params})
+    # Pods may load only API servers that stressor watches.
+    return send_requests_locally(phase, inventory) if inventory is not None and inventory.workers_only else phase
+
+
+def send_requests_locally(phase: Phase, inventory: Inventory) -> Phase:
+    """Return the hold with API requests from this machine, for a cluster whose pods cannot send them."""
+    servers = 1 if inventory.workers_only else max(1, len(list_probe_hosts(inventory)))
+    params = {name: value for name, value in phase.params.items() if name not in (API_PER_S, API_WRITES, NO_API)}
+    rate_per_s = math.ceil(_LOCAL_RATE_FACTOR * float(params[need_params.NEEDED_API]) / servers)
+    return replace(phase, params={**params, "requests_per_s": min(rate_per_s, MAX_REQUESTS_PER_S)})
 
 
 def render_needs(plan: Plan) -> Iterator[str]:
@@ -121,6 +133,8 @@ def _describe_need(step: Step) -> str:
     if need_params.NEEDED_CORES in params and need_params.NEEDED_BYTES in params:
         cpu = format_amount(float(params[need_params.NEEDED_CORES]), "cores")
         memory = format_amount(float(params[need_params.NEEDED_BYTES]), "bytes")
+    if need_params.NODE_LEVELS in params:
+        cpu = f"at least {cpu}"
     return (
         f"{pods}, {params[need_params.NEEDED_API]:g} API requests/s and {params[need_params.NEEDED_STARTS]:g} pod"
         f" starts/s in all, with {cpu} and {memory} in use on each of {format_count(len(step.nodes), 'worker')},"

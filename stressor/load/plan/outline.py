@@ -50,4 +50,5 @@ class PlanOutline(BaseModel):
     max_duration_s: float | None
     levels_from: list[str]
     overrides: list[str] = []
+    requirements_file: str | None = None
     inputs: SavedInputs = Field(alias="footing")

@@ -46,6 +46,7 @@ from stressor.load.plan.silence import SILENCE_MAX_S, SILENCE_MIN_S, SILENCE_RAN
 from stressor.load.plan.turns import validate_phase_turns
 from stressor.load.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.measure.registry import WORKLOADS_BY_KIND
+from stressor.measure.report.model import Requirements
 
 SCHEMA = 10
 MARKER = "stressor_plan"
@@ -54,7 +55,7 @@ _PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
 _REMEDY = "create a new plan with `stressor plan PHASEFILE --out FILE`"
 
 
-@wire.names(renamed={"inputs": "footing"}, optional=["overrides", "written_suite"])
+@wire.names(renamed={"inputs": "footing"}, optional=["overrides", "written_suite", "requirements", "requirements_file"])
 @dataclass(frozen=True, slots=True)
 class PlanFile:
     """A saved plan. `inputs` holds its suite, steps and everything they depend on.
@@ -62,6 +63,7 @@ class PlanFile:
     Paths are absolute. `phases` (empty: all), `max_duration_s` and `levels_from` record the command-line options.
     `written_unix_s` uses the planning machine's clock. `overrides` are the arguments of --set, which the suite already
     contains. `written_suite` is the suite before it was fitted to the cluster, to compare with its file.
+    A run of the plan is assessed against `requirements`, which were read from `requirements_file`.
     """
 
     written_unix_s: float
@@ -73,6 +75,8 @@ class PlanFile:
     levels_from: tuple[str, ...] = ()
     overrides: tuple[str, ...] = ()
     written_suite: Suite | None = None
+    requirements: Requirements | None = None
+    requirements_file: str | None = None
 
 
 def is_plan_file(path: Path) -> bool:

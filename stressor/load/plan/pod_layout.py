@@ -4,14 +4,15 @@ The scheduler still decides whether a pod fits there. Left to choose, it could l
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stressor.access.kube.capacity import FreeResources
 from stressor.access.kube.job import LoadRequirements
 from stressor.access.kube.packing import Group, Size, count_slots, place_pods, sum_requests
-from stressor.base.common.need import DEFAULT_PODS_PER_WORKER, RequiredPods
+from stressor.base.common.need import DEFAULT_PODS_PER_WORKER, MAX_LOADED_WORKERS, RequiredPods
 from stressor.base.model.plans import ParamValue, Phase
+from stressor.load.plan.obstacles import Obstacle
 from stressor.measure.soak.stages import MAX_TOTAL_PODS
 from stressor.measure.workloads.base import need_params
 from stressor.measure.workloads.base.paced_pods import IDLE_POD, SLOT_SHARE
@@ -59,12 +60,25 @@ def add_pod_layout(phase: Phase, workers: Sequence[Worker]) -> Phase:
         needed = placed = _count_pods(layout)
     held = _choose_sample(layout, phase.nodes)
     params[need_params.NEEDED_PODS] = needed
-    params[need_params.PODS_SAMPLED] = 0 < _count_pods(held) < needed == _count_pods(layout)
+    is_partial = _count_pods(held) < needed == _count_pods(layout)
+    is_sample = is_partial and bool(held) and (needed > MAX_TOTAL_PODS or len(phase.nodes) >= MAX_LOADED_WORKERS)
+    params[need_params.PODS_SAMPLED], params[need_params.PODS_ELSEWHERE] = is_sample, is_partial and not is_sample
     params[need_params.PODS_LACK_SLOTS] = _count_pods(layout) < needed == placed
     params[need_params.NO_REQUESTS] = not _has_room(held, workers, phase.nodes, other_pods)
     pods = {node: tuple(RequiredPods(count, *size[:2]) for size, count in groups) for node, groups in held.items()}
     params[need_params.POD_LAYOUT] = need_params.format_layout(pods)
     return replace(phase, params={**phase.params, **params})
+
+
+def list_full_workers(phase: Phase, workers: Sequence[Worker]) -> Iterator[Obstacle]:
+    """On such a worker, the other loads would wait for a slot until the run gives up."""
+    other_pods = _count_other_pods(phase)
+    for worker in workers:
+        if worker.name in phase.nodes and worker.free.pods is not None and worker.room[2] < other_pods:
+            reason = f"{worker.name} has {worker.room[2]} free pod slots, and the hold needs {other_pods}"
+            others = ", ".join(node for node in phase.nodes if node != worker.name) or "NAME"
+            setting = f"{phase.name}.placement={{nodes: [{others}]}}"
+            yield Obstacle(f"{reason}: free some", settings=(setting,), refusal_code="pods-do-not-fit")
 
 
 def _count_other_pods(phase: Phase) -> int:

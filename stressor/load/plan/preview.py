@@ -154,6 +154,8 @@ def build_plan_file(source: PlanSource, cluster: PlannedCluster | None) -> PlanF
         levels_from=source.levels_from,
         overrides=source.overrides,
         written_suite=source.written_suite,
+        requirements=source.requirements,
+        requirements_file=source.requirements_file and str(Path(source.requirements_file).absolute()),
     )
 
 

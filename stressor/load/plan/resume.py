@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.access.state.lookup import find_journal
+from stressor.base.common import need
 from stressor.base.common.results import SoakPart
 from stressor.base.common.soak_results import is_hold_complete
 from stressor.base.common.text import escape_unprintable
@@ -24,6 +25,7 @@ from stressor.engine.controller.dependencies import (
 )
 from stressor.engine.journal.reader import read_journal
 from stressor.load.plan.drift import detect_suite_drift
+from stressor.load.plan.need import has_need
 from stressor.load.plan.service import PlanSource, build_plan_options, restrict_to_phases
 from stressor.load.plan.soak_runs import SoakInputs, SoakRun
 from stressor.measure.registry import SOAK_KINDS
@@ -177,7 +179,8 @@ def _shorten_phase(phase: Phase, parts: Sequence[SoakPart]) -> Phase:
         if index == unjudged or not is_hold_complete(step_held_s, phase.hold_s):
             return replace(phase, steps=phase.steps[index:])
     remaining_s = float(math.ceil(phase.hold_s - held_s[-1]))
-    hold_s = min(phase.hold_s, max(MIN_HOLD_S, remaining_s))
+    # Only a hold that reaches its end reports what it delivered, so the last one must be long enough for READY.
+    hold_s = min(phase.hold_s, max(need.MIN_HOLD_S if has_need(phase) else MIN_HOLD_S, remaining_s))
     # The deadline keeps its margin after the load (I2).
     deadline_s = phase.deadline_s - (phase.hold_s - hold_s)
     return replace(phase, steps=phase.steps[-1:], hold_s=hold_s, deadline_s=deadline_s)

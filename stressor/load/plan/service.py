@@ -610,6 +610,7 @@ def _load_saved_plan(
         source, phasefile=plan.phasefile, planned_cluster=planned.cluster, written_suite=plan.written_suite
     )
     source = replace(source, is_saved_plan=True, levels_from=plan.levels_from, overrides=plan.overrides)
+    source = replace(source, requirements=plan.requirements, requirements_file=plan.requirements_file)
     refuse_differences(source, detect_drift(replace(planned, cluster=None), source.inputs))
     return replace(source, notes=(*_describe_phase_file_changes(plan, inventory), *source.notes))
 
@@ -651,6 +652,7 @@ def _list_saved_options(outline: PlanOutline) -> RunOptions:
         levels_from=tuple(outline.levels_from),
         soak_for=None if saved.suite.soak_for_s is None else format_duration_literal(saved.suite.soak_for_s),
         overrides=tuple(outline.overrides),
+        requirements_file=outline.requirements_file,
         exclude_nodes=tuple(excluded),
         tolerate_silence=format_tolerated_silence(saved.suite.tolerate_silence_s),
     )
@@ -677,12 +679,13 @@ def _reject_fixed_options(path: Path, options: RunOptions) -> None:
 def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterable[str]:
     """Yield notes on how the phase file has changed. It may be absent, because the plan does not need it."""
     path = Path(plan.phasefile)
-    # A plan does not store the requirements from which its need came.
-    if not path.exists() or has_need_phase(plan.inputs.suite):
+    if not path.exists():
         return
     try:
         overrides = replace(parse_overrides(None, plan.overrides), soak_for_s=plan.inputs.suite.soak_for_s)
-        suite = load_suite(path, inventory=inventory, selected=plan.phases, overrides=overrides)
+        suite = load_suite(
+            path, inventory=inventory, selected=plan.phases, overrides=overrides, requirements=plan.requirements
+        )
         suite = select_phases(suite, plan.phases)
     except ConfigError as error:
         yield f"{path} is no longer valid ({error.problems[0]}); using the saved steps"

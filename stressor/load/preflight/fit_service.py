@@ -52,15 +52,17 @@ from stressor.load.plan.level_service import (
     resolve_on_cluster,
     resolve_phase_levels,
 )
+from stressor.load.plan.need import send_requests_locally
 from stressor.load.plan.node_choice import choose_node, list_standby_hosts
 from stressor.load.plan.obstacles import Obstacle
-from stressor.load.plan.pod_layout import Worker, add_pod_layout
+from stressor.load.plan.pod_layout import Worker, add_pod_layout, list_full_workers
 from stressor.load.plan.service import API_DEADLINE_S, PlanSource
 from stressor.load.preflight.cluster_facts import takes_ordinary_pods
 from stressor.load.preflight.phase_obstacles import ObstacleFinder
 from stressor.load.preflight.readings import ClusterReadings
 from stressor.measure.registry import get_workload
 from stressor.measure.workloads.base.need_params import POD_LAYOUT
+from stressor.measure.workloads.base.soak_part import API_PER_S, MAX_REQUESTS_PER_S
 from stressor.safety.cluster.api_servers import ApiServers
 from stressor.safety.cluster.connect import open_cluster
 from stressor.safety.etcd.model.readings import DbUsage, MemberCounters, get_db_usage
@@ -116,6 +118,7 @@ def _fit_with_api(
     source, notes = _choose_nodes(unfitted, counters, nodes, read_node_requests(unfitted.planned_phases, kube))
     source, layout_obstacles = _place_needed_pods(source, kube, nodes)
     source, address_obstacles = _choose_addresses(source, nodes)
+    source, sender_notes = _choose_api_senders(ObstacleFinder(source, options, kube, connect))
     usage_by_host = {host: get_db_usage(member) for host, member in counters.items()}
     source, pace_notes = reduce_forbidden_writes(source, find_write_ban(source.inventory, options, usage_by_host))
     source, budget_obstacles = _budget_writes(source, usage_by_host, options)
@@ -141,7 +144,7 @@ def _fit_with_api(
             problems += level_problems.get(phase.name, ())
         if notes.get(phase.name):
             node_notes.append(notes[phase.name])
-    return replace(fitted, notes=(*node_notes, *pace_notes, *fitted.notes), problems=tuple(problems))
+    return replace(fitted, notes=(*node_notes, *sender_notes, *pace_notes, *fitted.notes), problems=tuple(problems))
 
 
 def _read_etcd_members(source: PlanSource, connect: Connect) -> CountersByHost:
@@ -203,7 +206,29 @@ def _place_needed_pods(
         if takes_ordinary_pods(node) or name in loaded:
             free = replace(free, addresses=None) if has_own_addresses else free
             workers.append(Worker(name, (node.cpu_cores or 0.0, node.memory_bytes or 0), free))
-    return replace_phases(source, [add_pod_layout(phase, workers) for phase in phases]), {}
+    obstacles = {phase.name: tuple(list_full_workers(phase, workers)) for phase in phases}
+    return replace_phases(source, [add_pod_layout(phase, workers) for phase in phases]), obstacles
+
+
+def _choose_api_senders(finder: ObstacleFinder) -> tuple[PlanSource, list[str]]:
+    """Where pods cannot send a need's requests, this machine does. A saved plan runs only what was reviewed."""
+    source, phases, notes = finder.source, [], []
+    for phase in () if source.is_saved_plan or source.suite.tolerate_silence_s else source.planned_phases:
+        if not holds_need(phase.params) or API_PER_S not in phase.params:
+            continue
+        local = send_requests_locally(phase, source.inventory)
+        if not has_api_stages(source.plan, phase):
+            cause = "pods cannot reach or trust the API servers' addresses"
+        elif finder.lacks_permission(phase) and not finder.lacks_permission(local):
+            cause = "the login may not create the pods' Role (see `stressor manifests rbac --api-distributed`)"
+        else:
+            continue
+        phases.append(local)
+        notes.append(
+            f"{phase.name} sends its requests from this machine, up to {MAX_REQUESTS_PER_S} a second to each API"
+            f" server: {cause}"
+        )
+    return replace_phases(source, phases), notes
 
 
 def _list_phases_needing_addresses(source: PlanSource) -> list[Phase]:

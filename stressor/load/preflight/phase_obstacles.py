@@ -95,6 +95,9 @@ class ObstacleFinder:
             obstacles[phase.name] = (*self._check_storage(phase), *self._build_obstacles(phase, findings))
         return obstacles
 
+    def lacks_permission(self, phase: Phase) -> bool:
+        return any(finding.code == "permission-denied" for finding in self._run_api_checks((phase,), {rbac.RBAC_CHECK}))
+
     def _is_restricted_namespace_rejected(self) -> bool:
         """Return whether admission rejects even the namespace of load that needs no privilege."""
         plan = self.source.plan

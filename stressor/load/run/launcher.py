@@ -55,6 +55,7 @@ from stressor.measure.registry import (
     is_podless_step,
     size_pod,
 )
+from stressor.measure.workloads.base.need_params import get_node_params
 
 START_AGE_LIMIT_S = 2.0
 """An older start effect is dropped, because the state that it was based on may have changed."""
@@ -407,7 +408,7 @@ class LoadLauncher:
         return self.clock.unix_s() - self.clock.now_s() + effect.issued_at_s
 
     def _build_manifest(self, effect: fx.StartLoad, node: str, addresses: Mapping[str, str]) -> Manifest:
-        step = effect.step
+        step = replace(effect.step, params=get_node_params(effect.step.params, node))
         needs = size_pod(step)
         start_by, end_by = compute_load_bounds_unix_s(self._get_requested_unix_s(effect), step.deadline_s)
         job = build_job_manifest(

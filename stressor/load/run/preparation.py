@@ -179,7 +179,9 @@ def _load_suite(context: RunContext, log: Logger) -> _LoadedSuite:
         unavailable_nodes=inherited_exclusions,
         requirements=requirements,
     )
-    source, resumed_from = _select_remaining_phases(context, replace(source, requirements=requirements), soak)
+    source, resumed_from = _select_remaining_phases(
+        context, replace(source, requirements=requirements or source.requirements), soak
+    )
     inventory, suite = override_pull_secret(source.inventory, context.options.pull_secret), source.suite
     log.info("suite loaded", suite=suite.name, cluster=inventory.cluster, phases=[phase.name for phase in suite.phases])
     return _LoadedSuite(source, inventory, plan_options, soak, resumed_from, inherited_exclusions)
@@ -208,9 +210,11 @@ def _select_remaining_phases(
 def _choose_requirements(context: RunContext, loaded: _LoadedSuite) -> Requirements | None:
     """Return those of the option, else those of the resumed run, else the suite's. None: the run is not assessed."""
     requirements = loaded.source.requirements
-    if requirements is None:
+    if context.follows and context.options.resume is None:
         # The rerun of `stressor nightly` repeats a few phases, which cannot say whether the cluster is ready.
-        return Requirements() if has_need_phase(loaded.source.suite) and not context.follows else None
+        return None
+    if requirements is None:
+        return Requirements() if has_need_phase(loaded.source.suite) else None
     declared = [check.name for check in loaded.inventory.health_checks]
     if missing := [name for name in requirements.health_checks if name not in declared]:
         problem = f"the requirements name health checks that the inventory lacks: {', '.join(missing)}"

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from stressor.base.common.codes import Code
-from stressor.base.common.need import Delivery, NeedHold, NeedLoad, holds_need
+from stressor.base.common.need import MAX_LOADED_WORKERS, Delivery, NeedHold, NeedLoad, holds_need
 from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Finding
 from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
@@ -68,15 +68,23 @@ def _list_deliveries(phase: PhaseEvidence, step: StepEvidence) -> Iterator[Deliv
         if delivery := get_spec(part).measure_need(PartEvidence(phase, step, part, map_part_results(step, part))):
             yield delivery
     levels = read_step_levels(step.params, step.parts)
+    params = {name: value for name, value in step.params.items() if isinstance(value, str | int | float)}
     cores, sizes_bytes = {}, {}
     for result in step.results:
         if result.node in step.nodes and result.verdict is Verdict.PASS:
-            cores[result.node] = compute_busy_cores(result.metrics)
+            own = read_step_levels(need_params.get_node_params(params, result.node), ())
+            cores[result.node] = _scale_down(compute_busy_cores(result.metrics), own.cores, levels.cores)
             written_bytes = result.metrics.get("written_bytes")
             # stress-ng counts a page again each time that it writes it.
-            sizes_bytes[result.node] = written_bytes and min(written_bytes, levels.memory_bytes or 0.0)
+            held_bytes = written_bytes and min(written_bytes, own.memory_bytes or 0.0)
+            sizes_bytes[result.node] = _scale_down(held_bytes, own.memory_bytes, levels.memory_bytes)
     yield from _measure_on_nodes(step, NeedLoad.CPU, need_params.NEEDED_CORES, levels.cores, cores)
     yield from _measure_on_nodes(step, NeedLoad.MEMORY, need_params.NEEDED_BYTES, levels.memory_bytes, sizes_bytes)
+
+
+def _scale_down(amount: float | None, own_level: float | None, smallest_level: float | None) -> float | None:
+    """A larger node must deliver the same share of its own level, so it counts as that share of the smallest."""
+    return None if amount is None or not own_level or not smallest_level else amount * smallest_level / own_level
 
 
 def _measure_on_nodes(
@@ -86,7 +94,7 @@ def _measure_on_nodes(
     needed, known = get_number(step.params, needed_param), {n: a for n, a in amounts.items() if a is not None}
     if needed is None or planned is None:
         return
-    is_sample = (get_number(step.params, need_params.CLUSTER_WORKERS) or 0) > len(step.nodes)
+    is_sample = (get_number(step.params, need_params.CLUSTER_WORKERS) or 0) > len(step.nodes) >= MAX_LOADED_WORKERS
     delivered = round(min(known.values()), 4) if known.keys() >= set(step.nodes) else None
     delivery = Delivery(load, needed, planned, delivered, is_sample=is_sample)
     low = sorted(node for node, amount in known.items() if amount < MIN_DELIVERED_RATIO * needed)

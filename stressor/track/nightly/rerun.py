@@ -108,7 +108,6 @@ def prepare_rerun(options: RunOptions, run: str, phase_names: Collection[str], p
         churn=None,
         overrides=pinned,
         resume=None,
-        requirements_file=None,
         max_duration=options.confirm_within,
         reason=f"rerun of suspected phases of {run}",
     )

@@ -120,6 +120,31 @@ def test_a_need_that_stressor_cannot_generate_is_held_as_far_as_it_can(cluster):
     assert (starts.needed, starts.planned, starts.is_generator_limit, starts.is_cluster_limit) == (5, 2, True, False)
 
 
+def test_a_share_is_of_what_is_free_on_each_worker(cluster):
+    cluster.get_node("w2")["status"]["allocatable"]["cpu"] = "200m"
+    plan = plan_need(cluster)
+    assert [step.params["load"] for step in need_params.split_by_node(plan.steps[0])] == ["95%", "10%"]
+    assert map_deliveries(plan)[NeedLoad.CPU].needed == 0.1
+
+
+def test_a_worker_without_slots_for_the_other_loads_is_refused(cluster):
+    cluster.get_node("w2")["status"]["allocatable"]["pods"] = "3"
+    fitted = fit_service.fit_to_cluster(*load_need(cluster), cluster.connect)
+    assert [failure.code for failure in fitted.failures] == ["pods-do-not-fit"]
+
+
+def test_a_role_that_cannot_create_roles_gets_its_requests_from_this_machine(cluster):
+    cluster.kube.api.denied = {("create", "roles"), ("create", "rolebindings")}
+    plan = plan_need(cluster)
+    assert {part.kind for part in plan.steps[0].parts} & {"api", "api_distributed"} == {"api"}
+    assert map_deliveries(plan)[NeedLoad.API].planned == 21
+
+
+def test_i13_a_large_pod_is_not_guaranteed(cluster):
+    pod = size_pod(plan_need(cluster).steps[0], (2.0, 2**30))
+    assert pod.memory_limit_bytes > pod.memory_request_bytes == 2**30
+
+
 def test_a_managed_cluster_gets_its_requests_from_this_machine(cluster):
     cluster.write_inventory(MANAGED_INVENTORY)
     api = map_deliveries(plan_need(cluster, "api_requests_per_s: 150", accept=("unwatched-etcd=test",)))[NeedLoad.API]
@@ -144,6 +169,7 @@ def test_a_saved_plan_keeps_its_need(cluster):
     preview_plan(source, options, fit_to_cluster=None, out=path, force=False)
     assert read_plan(path).inputs.steps == source.plan.steps
     saved = load_plan_source(path, RunOptions(), {})
+    assert (saved.requirements, saved.notes) == (source.requirements, ())
     fitted = fit_service.fit_to_cluster(saved, RunOptions(), cluster.connect).source
     assert count_pods_by_node(fitted.plan.steps[0].params) == {"w1": 4, "w2": 4}
 
@@ -159,6 +185,11 @@ def lay_out(workers, loaded, pods, slots=110):
 def test_beyond_500_pods_whole_workers_are_a_sample_at_the_same_density():
     params = lay_out(workers=100, loaded=100, pods=4000)
     assert (list(count_pods_by_node(params).values()), params[need_params.PODS_SAMPLED]) == ([40] * 12, True)
+
+
+def test_fewer_pods_that_fit_only_with_workers_without_load_are_no_sample():
+    params = lay_out(workers=20, loaded=2, pods=400)
+    assert (params[need_params.PODS_SAMPLED], params[need_params.PODS_ELSEWHERE]) == (False, True)
 
 
 def test_pods_that_need_every_slot_are_no_sample():

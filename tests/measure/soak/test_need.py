@@ -1,5 +1,6 @@
 """What the hold of a need delivered, from imitated results."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -51,6 +52,12 @@ def list_failures(phase):
 @pytest.mark.parametrize(("cores", "expected"), [((0.5, 0.46), (0.46, False)), ((0.6, 0.44), (0.44, True))])
 def test_the_lowest_worker_decides_the_cpu(cores, expected):
     assert get_delivery(build_hold(cores), NeedLoad.CPU) == expected
+
+
+@pytest.mark.parametrize(("cores", "expected"), [(2.0, (0.5, False)), (1.0, (0.25, True))])
+def test_a_larger_worker_must_deliver_its_own_share(cores, expected):
+    params = {**PARAMS, need_params.NODE_LEVELS: json.dumps({NODES[1]: {"workers": 2, "load": "100%"}})}
+    assert get_delivery(replace_step(build_hold((0.5, cores)), params=params), NeedLoad.CPU) == expected
 
 
 def test_i4_a_worker_without_a_result_leaves_its_loads_unknown():

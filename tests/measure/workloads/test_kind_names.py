@@ -14,6 +14,12 @@ NAMES = "|".join(WORKLOADS_BY_KIND)
 CANDIDATE = re.compile(rf'"({NAMES})"|\b(KIND|{NAMES.upper()})\b')
 """Parsing only the modules that match saves seconds."""
 EXCEPTIONS = {
+    "measure/soak/spec.py": "defines the kind soak",
+    "measure/soak/disk_spec.py": "defines the kind soak_disk",
+    "measure/soak/workload.py": "registers both",
+    "measure/soak/levels.py": "compares resources, which journals store under the key `kind`",
+    "measure/soak/inherited_levels.py": "likewise",
+    "measure/report/results/assessment/after_hold.py": "reads the throughput and the disk rate that a phase was given",
     "lab/simulation/capacity_runs.py": "builds a simulated phase of each kind, as a phase file does",
     "load/preflight/checks/capacity.py": "limits the rate of the disk kind's fsync probe",
     "load/preflight/checks/image_tools.py": "checks iperf3's version for parallel streams",

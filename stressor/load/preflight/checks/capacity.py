@@ -29,7 +29,7 @@ from stressor.engine.journal.records import STEADY_AFTER_S
 from stressor.measure.registry import count_step_jobs, count_step_pods, get_workload, is_podless_step, size_pod
 from stressor.measure.workloads.base import disk_job
 from stressor.measure.workloads.base.analysis import READYZ_LATENCY_SIGNAL
-from stressor.measure.workloads.base.need_params import read_layout
+from stressor.measure.workloads.base.need_params import read_layout, split_by_node
 from stressor.measure.workloads.base.soak_part import STAGE
 from stressor.safety.kubelet.limits import compute_memory_reserve_bytes
 
@@ -509,7 +509,7 @@ def list_step_demands(plan: Plan) -> tuple[StepDemand, ...]:
                     replace(_build_step_demand(step, plan), nodes=(node,), pod=pod, pods=pods.count, is_placed=True)
                 )
         if not layout and not is_podless_step(step):
-            demands.append(_build_step_demand(step, plan))
+            demands += [_build_step_demand(on_nodes, plan) for on_nodes in split_by_node(step)]
     return tuple(demands)
 
 
@@ -535,7 +535,7 @@ def build_memory_check(plan: Plan | None) -> MemoryCheck:
     peaks: dict[str, int] = {}
     steps = () if plan is None else plan.steps
     for step in steps:
-        together = dict.fromkeys(step.nodes, get_step_requirements(step).held_bytes)
+        together = {node: get_step_requirements(own).held_bytes for own in split_by_node(step) for node in own.nodes}
         for part in list_part_steps(step):
             needs = get_step_requirements(part)
             for node in () if needs.on_host else part.nodes:
@@ -548,7 +548,7 @@ def build_memory_check(plan: Plan | None) -> MemoryCheck:
 def list_memory_loads(plan: Plan | None) -> Mapping[str, Sequence[LoadRequirements]]:
     """Return the pods that deliberately fill memory, by host."""
     loads: dict[str, list[LoadRequirements]] = {}
-    for step in () if plan is None else plan.steps:
+    for step in () if plan is None else (*split_by_node(step) for step in plan.steps):
         needs = get_step_requirements(step)
         for node in step.nodes if needs.held_bytes else ():
             loads.setdefault(node, []).append(needs)

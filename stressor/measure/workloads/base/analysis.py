@@ -20,6 +20,8 @@ from stressor.base.model.signals import ProbeWindow
 
 READYZ_LATENCY_SIGNAL = "apiserver_readyz_s"
 """API latency as a client sees it, polled once a second."""
+POLICIES_TOPIC = "network_policies"
+"""The fact with the `names` of the NetworkPolicies in the run's namespace. It is absent if they are unknown."""
 FSYNC_MEAN_SIGNAL = "etcd_wal_fsync_mean_s"
 BEFORE_GAP_S, AFTER_GAP_S = 2.0, 4.0
 """Requests were still in flight when a guard fell silent, and other connections may recover later than the guard's."""

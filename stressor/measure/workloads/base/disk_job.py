@@ -32,6 +32,8 @@ MIN_COMMITS_PER_S = 50.0
 """Sequential writes per second that every cluster needs (etcd's hardware guide)."""
 BUSY_COMMITS_PER_S = 500.0
 """The same guide, for heavily loaded clusters."""
+MIN_WAITING_SHARE = 0.7
+"""A writer that spends this share of its time in syncs is held back by the disk, and not by a lack of CPU."""
 MIN_FSYNC_COUNT = 20
 """With fewer fsyncs, the p95 is the maximum."""
 MAX_PROBE_PER_S = 20

@@ -10,25 +10,44 @@ from functools import lru_cache
 
 from stressor.access.kube.job import LoadRequirements
 from stressor.base.common.need import RequiredPods
+from stressor.base.model.plans import Step
+from stressor.measure.workloads.base.spec import Params
+
+MIN_BURST_PODS, MAX_BURST_PODS = 2, 500
+MAX_RATE_MBPS = 100_000
+"""What the phases after the hold can generate: the pods of a burst on one worker, and the rate between two."""
 
 NEEDED_API, NEEDED_STARTS = "needed_api_per_s", "needed_starts_per_s"
 NEEDED_CPU, NEEDED_MEMORY = "needed_cpu", "needed_memory"
 """As the requirements give them."""
 NEEDED_CORES, NEEDED_BYTES = "needed_cores", "needed_bytes"
-"""The same as amounts, once the nodes' sizes are known."""
+"""The same as amounts on the smallest node, once the nodes' sizes are known."""
+NODE_LEVELS = "node_levels"
+"""The parameters of CPU and memory for each node on which a share is more than on the smallest."""
 REQUIRED_PODS, SURVIVES_LOSS = "required_pods", "survives_loss"
 
 POD_LAYOUT = "pod_layout"
 """The pods that each node holds."""
 NEEDED_PODS, LOST_WORKER, CLUSTER_WORKERS = "needed_pods", "lost_worker", "cluster_workers"
-PODS_SAMPLED, PODS_LACK_SLOTS = "pods_sampled", "pods_lack_slots"
-"""Why the layout has fewer pods than are needed and fit. The second: stressor's other pods need those slots."""
+PODS_SAMPLED, PODS_LACK_SLOTS, PODS_ELSEWHERE = "pods_sampled", "pods_lack_slots", "pods_elsewhere"
+"""Why the layout has fewer pods than are needed and fit: it is a sample, stressor's other pods need those slots, or
+the rest fits only on workers without load."""
 NO_REQUESTS = "no_requests"
 """The required pods leave no room, so stressor's other pods request nothing."""
 
 PARAMS = (
     *(NEEDED_API, NEEDED_STARTS, NEEDED_CPU, NEEDED_MEMORY, NEEDED_CORES, NEEDED_BYTES, REQUIRED_PODS, SURVIVES_LOSS),
-    *(POD_LAYOUT, NEEDED_PODS, LOST_WORKER, CLUSTER_WORKERS, PODS_SAMPLED, PODS_LACK_SLOTS, NO_REQUESTS),
+    NODE_LEVELS,
+    *(
+        POD_LAYOUT,
+        NEEDED_PODS,
+        LOST_WORKER,
+        CLUSTER_WORKERS,
+        PODS_SAMPLED,
+        PODS_LACK_SLOTS,
+        PODS_ELSEWHERE,
+        NO_REQUESTS,
+    ),
 )
 
 type PodLayout = Mapping[str, tuple[RequiredPods, ...]]
@@ -65,6 +84,25 @@ def _parse_layout(text: str) -> PodLayout:
 
 def _decode_pods(groups: Iterable[Iterable[int]]) -> tuple[RequiredPods, ...]:
     return tuple(RequiredPods(*map(int, group)) for group in groups)
+
+
+def get_node_params(params: Params, node: str) -> Params:
+    return {**params, **_parse_node_levels(str(params[NODE_LEVELS])).get(node, {})} if NODE_LEVELS in params else params
+
+
+@lru_cache(maxsize=8)
+def _parse_node_levels(text: str) -> Mapping[str, Params]:
+    try:
+        return frozendict({node: frozendict(levels) for node, levels in dict(json.loads(text)).items()})
+    except ValueError, TypeError:
+        return frozendict()
+
+
+def split_by_node(step: Step) -> tuple[Step, ...]:
+    """Return a step for each node if their levels differ, and else the step itself."""
+    if NODE_LEVELS not in step.params:
+        return (step,)
+    return tuple(replace(step, nodes=(node,), params=get_node_params(step.params, node)) for node in step.nodes)
 
 
 def count_pods(pods: Iterable[RequiredPods]) -> int:

@@ -192,7 +192,8 @@ def resize_idle_pod(cpu_cores: float, memory_bytes: int) -> LoadRequirements:
         IDLE_POD,
         cpu_limit_cores=max(cpu_cores, IDLE_POD.cpu_limit_cores),
         cpu_request_cores=cpu_cores,
-        memory_limit_bytes=max(memory_bytes, IDLE_POD.memory_limit_bytes),
+        # With limits that equal its requests, it would be Guaranteed, and be killed after the users' pods (I13).
+        memory_limit_bytes=max(memory_bytes + MIB, IDLE_POD.memory_limit_bytes),
         memory_request_bytes=memory_bytes,
     )
 

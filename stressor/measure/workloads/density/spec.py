@@ -9,6 +9,7 @@ from dataclasses import replace
 from stressor.access.kube.job import LoadRequirements
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import ParamValue
+from stressor.measure.workloads.base.need_params import MAX_BURST_PODS, MIN_BURST_PODS
 from stressor.measure.workloads.base.paced_pods import (
     REQUEST_CHECKS,
     count_free_slots,
@@ -38,7 +39,6 @@ STARTUP_ALLOWANCE_S = 75.0
 as if the cluster were unhealthy."""
 DEFAULT_STARTUP_LIMIT_S = 5.0
 """The upstream SLO for the 99th percentile of pod startup latency."""
-MIN_PODS, MAX_PODS = 2, 500
 
 _REFUSED = 78
 """The entrypoint's exit code when it refuses to start load."""
@@ -51,7 +51,7 @@ def _parse_seconds(value: ParamValue) -> float:
 
 
 _CHECKS: Mapping[str, ParamValidator] = {
-    "pods": allow_relative(require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS))),
+    "pods": allow_relative(require_range(parse_int_param, str(MIN_BURST_PODS), str(MAX_BURST_PODS))),
     **REQUEST_CHECKS,
     "beyond_ceiling": validate_bool,
     "startup_limit_s": require_range(_parse_seconds, "1", "600"),
@@ -67,7 +67,7 @@ def get_requirements(params: Params) -> LoadRequirements:
     return replace(
         size_idle_pod(merged),
         # An unresolved percentage counts as the smallest load in offline checks. No run starts with one.
-        pods=MIN_PODS if is_relative(merged["pods"]) else parse_int_param(merged["pods"]),
+        pods=MIN_BURST_PODS if is_relative(merged["pods"]) else parse_int_param(merged["pods"]),
         may_wait=merged["beyond_ceiling"] is True,
     )
 
@@ -86,7 +86,7 @@ SCALE = LoadScale(
     build_params=lambda pods: {"pods": int(round(pods, 6))},
     measure_params=lambda params: parse_int_param(params["pods"]),
     format_amount=lambda pods: f"{pods:g} pods",
-    minimum=MIN_PODS,
-    maximum=MAX_PODS,
+    minimum=MIN_BURST_PODS,
+    maximum=MAX_BURST_PODS,
     get_usable=lambda node, params: count_free_slots(node.free, get_requirements(params)),
 )

@@ -17,6 +17,7 @@ from stressor.base.model.plans import LoadLimit, Plan
 from stressor.base.model.signals import Comparison
 from stressor.measure.workloads.base import disk_job
 from stressor.measure.workloads.base.analysis import PhaseEvidence
+from stressor.measure.workloads.base.disk_job import MIN_WAITING_SHARE
 from stressor.measure.workloads.base.fio import SYNC_TAIL_METRIC
 from stressor.measure.workloads.base.limiting_component import LimitingComponent
 from stressor.measure.workloads.base.scaling import LoadScale
@@ -25,8 +26,6 @@ from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, S
 from stressor.measure.workloads.base.spec import ETCD_FSYNC_P99_LIMIT_S, STORAGE_GATES, parse_int_param
 from stressor.measure.workloads.disk.analysis import LATENCIES, MIN_IOPS_RATIO, report_etcd_slowdowns
 
-MIN_WAITING_SHARE = 0.7
-"""A writer that spends this share of its time in syncs is held back by the disk, and not by a lack of CPU."""
 SYNC_MEAN, SYNC_P99 = "sync_mean_s", LATENCIES["p99_s"].name.format(profile="sync")
 _IOPS_METRIC, _MEAN_METRIC = "write_iops", "fdatasync_mean_s"
 _DEFAULT_START, _DEFAULT_CEILING = 20, 1000

@@ -23,7 +23,8 @@ from stressor.engine.controller import events as ev
 from stressor.engine.controller.state import RunState, Stage
 from stressor.measure.workloads.base.collector_threads import start_collector
 from stressor.measure.workloads.base.driver import FactRecorder
-from stressor.measure.workloads.network import parse, pod_path, spec
+from stressor.measure.workloads.base.network_policies import record_policies
+from stressor.measure.workloads.network import parse, spec
 from stressor.measure.workloads.network.analysis import NETWORK_TOPIC
 from stressor.measure.workloads.network.overlay import FelixSettings
 from stressor.measure.workloads.network.parse import NetworkSnapshot
@@ -33,7 +34,6 @@ from stressor.safety.storage.parse import NovaServer
 SNAPSHOT_TIMEOUT_S = 5.0
 """For one snapshot of one host, including the SSH login."""
 API_TIMEOUT_S = 2.0
-POLICY_TIMEOUT_S = 10.0
 HYPERVISOR_QUERY_TIMEOUT_S = 30.0
 _UNAVAILABLE_STATUSES = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
 SNAPSHOT_GAP_RATIO = 0.5
@@ -86,15 +86,8 @@ class NetworkCollector:
             self.start_collection(state.step)
         # The client gives up long before its server does, so the answer is recorded while the step still runs.
         if isinstance(event, ev.LoadFinished) and event.result.metrics.get(spec.CONNECTIONS) == 0:
-            start_collector(partial(self.record_policies, event.step), "network-policies")
-
-    def record_policies(self, step_index: int) -> None:
-        """Record the NetworkPolicies that may have kept a client from connecting. An older role may not list them."""
-        try:
-            names = self.kube.list_network_policies(self.plan.namespace, deadline_s=POLICY_TIMEOUT_S)
-        except KubeError:
-            return
-        self.record_fact(step_index, pod_path.POLICIES_TOPIC, {"names": list(names)})
+            record = partial(record_policies, self.kube, self.plan.namespace, self.record_fact, event.step)
+            start_collector(record, "network-policies")
 
     def start_collection(self, step: Step) -> None:
         """Start collecting for `step`, without blocking."""

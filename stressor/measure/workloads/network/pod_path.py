@@ -6,11 +6,8 @@ from dataclasses import replace
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict
-from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, sort_findings
+from stressor.measure.workloads.base.analysis import POLICIES_TOPIC, PhaseEvidence, StepEvidence, sort_findings
 from stressor.measure.workloads.network.host_port import has_failed_to_connect
-
-POLICIES_TOPIC = "network_policies"
-"""The fact has the `names` of the NetworkPolicies in the run's namespace. It is absent if they are unknown."""
 
 
 def is_pod_path(params: Mapping[str, object]) -> bool:

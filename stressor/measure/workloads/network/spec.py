@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 
 from stressor.access.kube.job import MARK_MOUNT, PEER, LoadRequirements
 from stressor.base.model.outcomes import LoadResult, Verdict
+from stressor.measure.workloads.base.need_params import MAX_RATE_MBPS
 from stressor.measure.workloads.base.spec import (
     ParamError,
     Params,
@@ -31,7 +32,6 @@ from stressor.measure.workloads.base.tool_output import (
 KIND = "network"
 DEFAULTS: Params = {"path": "pod", "protocol": "tcp", "streams": 1, "datagram": "64B", "port": 5201}
 
-MAX_RATE_MBPS = 100_000
 OMIT_S = 1
 """TCP slow start is excluded from the measurement. UDP has none."""
 SERVER_IDLE_TIMEOUT_S = 30

@@ -94,6 +94,9 @@ def _measure_need(evidence: PartEvidence) -> Delivery | None:
         delivery = replace(delivery, reason=reason, is_sample=True)
     elif step.params.get(need_params.PODS_LACK_SLOTS) is True:
         delivery = replace(delivery, reason="the other loads need some of the pod slots", is_generator_limit=True)
+    elif step.params.get(need_params.PODS_ELSEWHERE) is True:
+        reason = "the rest fits only on workers without load: add those to the inventory and to the phase's placement"
+        delivery = replace(delivery, reason=reason, is_generator_limit=True)
     elif planned < needed:
         # The computed fit says whether that proves anything about the cluster.
         delivery = replace(delivery, reason="no more fit on the loaded workers")

@@ -12,11 +12,10 @@ from stressor.base.common.soak_results import MIN_DELIVERED_RATIO
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import StepPart
+from stressor.measure.workloads.base.analysis import POLICIES_TOPIC
 from stressor.measure.workloads.base.soak_part import PartEvidence, PartResult
 from stressor.measure.workloads.service_traffic import spec
 
-POLICIES_TOPIC = "network_policies"
-"""The fact has the `names` of the NetworkPolicies in the run's namespace. It is absent if they are unknown."""
 MAX_ERROR_RATIO, MAX_SLOW_RATIO = 0.001, 0.01
 """ClusterLoader2's limits for DNS. Using the first for the other checks too is our own choice."""
 MIN_ERRORS = 4

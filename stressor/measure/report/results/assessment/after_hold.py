@@ -17,9 +17,7 @@ from stressor.measure.report.results.assessment.evidence import Evidence
 from stressor.measure.report.results.assessment.model import Answer, Status
 from stressor.measure.workloads.base import disk_job
 from stressor.measure.workloads.base.analysis import get_number
-from stressor.measure.workloads.density.spec import MAX_PODS, MIN_PODS
-from stressor.measure.workloads.disk.search import MIN_WAITING_SHARE
-from stressor.measure.workloads.network import spec as network_spec
+from stressor.measure.workloads.base.need_params import MAX_BURST_PODS, MAX_RATE_MBPS, MIN_BURST_PODS
 
 _RUN_PHASE = "stressor run readiness --phases"
 _BURST_PHASE = "need-burst"
@@ -141,17 +139,17 @@ def _is_disk_limit(step: StepFact) -> bool:
     jobs = get_number(step.params, "jobs") or 1
     for result in step.results:
         waiting_share = result.metrics.get("write_iops", 0.0) * result.metrics.get("fdatasync_mean_s", 0.0) / jobs
-        if waiting_share >= MIN_WAITING_SHARE:
+        if waiting_share >= disk_job.MIN_WAITING_SHARE:
             return True
     return False
 
 
 _NETWORK = _PacedLoad(
     phase="need-network",
-    kind=network_spec.KIND,
+    kind="network",
     unit="Gbit/s",
     resolution=0.001,
-    maximum=network_spec.MAX_RATE_MBPS / 1000,
+    maximum=MAX_RATE_MBPS / 1000,
     remedy="give the nodes a faster network; `stressor docs network` lists what else to check",
     read_rate=_read_network_rate,
     is_cluster_limit=_is_network_limit,
@@ -210,15 +208,17 @@ def _evaluate_burst_phase(count: int, phase: RunPhase) -> Answer:
     if result.verdict is Verdict.FAIL:
         failed = replace(undecided, found=f"{pods} pods did not start in time")
         # A larger burst that failed says nothing about this one.
-        if burst.pods_per_node > max(MIN_PODS, math.ceil(count / burst.node_count)):
+        if burst.pods_per_node > max(MIN_BURST_PODS, math.ceil(count / burst.node_count)):
             return failed
         remedy = _find_advice(result, _NODE_ADVICE)
         return replace(failed, status=Status.NOT_MET, evidence=result.measured, remedy=remedy)
     found = f"{pods} pods started in time"
     if pods >= count:
         return Answer(Status.MET, found, phase.run)
-    if burst.pods_per_node >= MAX_PODS:
-        return Answer(Status.NOT_MEASURED, f"{found}; stressor starts at most {MAX_PODS} on each worker", phase.run)
+    if burst.pods_per_node >= MAX_BURST_PODS:
+        return Answer(
+            Status.NOT_MEASURED, f"{found}; stressor starts at most {MAX_BURST_PODS} on each worker", phase.run
+        )
     return replace(undecided, found=found)
 
 

@@ -136,7 +136,7 @@ def evaluate_load(load: NeedLoad, hold: Hold, evidence: Evidence, blocking: Sequ
     can_refute = need.includes_pods(hold.need) if load is NeedLoad.PODS else scale is not None
     if is_short and delivery.is_cluster_limit and can_refute:
         return Answer(Status.NOT_MET, found, run, evidence=found, remedy=ADVICE[load])
-    if delivery.is_generator_limit and (is_short or not is_covered):
+    if not delivery.planned or (delivery.is_generator_limit and (is_short or not is_covered)):
         return Answer(Status.NOT_MEASURED, found, run)  # Another run would end in the same way.
     if not is_covered:
         return Answer(Status.NOT_MEASURED, f"{found}, in a hold of a lighter or different need", run, command)

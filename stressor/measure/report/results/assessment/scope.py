@@ -33,8 +33,8 @@ def describe_scope(evidence: Evidence, hold: Hold | None, fixes: Sequence[Cluste
             "A release before 0.6 tested each rate alone, and a share of the capacities instead of the need."
             " It ran no pods with the required requests, and did not test DNS or Services."
         )
-    if hold and any(delivery.is_sample for delivery in hold.need.deliveries):
-        yield "A sample of the workers held the need at its density, and the rest is computed."
+    if hold:
+        yield from _describe_unloaded_workers(evidence, hold)
     searches = [phase.result for phase in evidence.answers if phase.result.search]
     if names := [get_test_name(search.kind) for search in searches if search.verdict is Verdict.UNKNOWN]:
         yield f"No headroom is known where a search gave no answer: {format_name_list(dict.fromkeys(names))}."
@@ -50,6 +50,13 @@ def describe_scope(evidence: Evidence, hold: Hold | None, fixes: Sequence[Cluste
         yield note
     if count := sum(not fix.is_blocking and not fix.accepted for fix in fixes):
         yield f"Problems that do not rule out READY: {count}, listed among the fixes."
+
+
+def _describe_unloaded_workers(evidence: Evidence, hold: Hold) -> Iterator[str]:
+    if any(delivery.is_sample for delivery in hold.need.deliveries):
+        yield "A sample of the workers held the need at its density, and the rest is computed."
+    elif (unloaded := len(evidence.need.workers) - hold.need.workers) > 0:
+        yield f"Workers that carried no load, and were not tested: {unloaded} of {len(evidence.need.workers)}."
 
 
 def _describe_unchecked_leaks(evidence: Evidence) -> str:

@@ -28,7 +28,7 @@ from stressor.measure.report.results.search.text import describe_start_times, fo
 from stressor.measure.report.results.soak.loads import describe_soak_load
 from stressor.measure.workloads.base import pod_fill
 from stressor.measure.workloads.base.paced_pods import SCHEDULER
-from stressor.measure.workloads.pod_rate import spec as pod_rate_spec
+from stressor.measure.workloads.base.soak_part import MAX_CHURN_PER_S
 
 _NO_ANSWER = "the test gave no answer"
 _RESOURCES = {
@@ -89,7 +89,7 @@ def describe_headroom(load: NeedLoad, evidence: Evidence) -> str:
 def evaluate_rate(name: str, need: float, evidence: Evidence) -> Answer:
     """Judge a rate from its search alone. No trial ran between the search's answer and the level that it failed."""
     command = evidence.hold_command
-    if name == NeedLoad.POD_STARTS and need > pod_rate_spec.MAX_JOBS_PER_S * (len(evidence.need.workers) or math.inf):
+    if name == NeedLoad.POD_STARTS and need > MAX_CHURN_PER_S:
         command = ""  # stressor cannot start pods that fast.
     run, phase = _find_capacity_phase(evidence, name)
     if phase is None:
