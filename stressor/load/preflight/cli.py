@@ -87,15 +87,15 @@ def preflight(
     exit code is 3 if any check fails; warnings do not affect it.
 
     --prepare runs the abort drill, loads the image and creates the scratch directory of disk phases where they are
-    missing, then checks again. Without PHASEFILE, it loads the image for the suites capacity and smoke, creates
-    the directory on every worker, and checks the suite capacity.
+    missing, then checks again. Without PHASEFILE, it loads the image for the suites readiness and smoke, creates
+    the directory on every worker, and checks the suite readiness.
 
     --assess and --requirements never say READY. They exit with 7 if a requirement is not met, and else with 6.
 
     \b
     Example:
       stressor preflight --prepare
-      stressor preflight capacity
+      stressor preflight readiness
       stressor preflight --requirements needs.yaml
       stressor preflight --only login --only clock
     """
