@@ -188,7 +188,7 @@ def test_suites_are_listed_with_time_and_question_except_those_for_demos_and_exp
     hidden = ["demo", "demo-cpu", "demo-disk", "psi-containers", "storage-bound"]
     rows = re.findall(r"^ +\S+ +\d+ min  .*\?$", CliRunner().invoke(stressor, args).output, re.M)
     listed = [row.split()[0] for row in rows]
-    assert listed[:4] == ["smoke", "capacity", "soak", "regression"]
+    assert listed[:5] == ["smoke", "readiness", "capacity", "soak", "regression"]
     assert sorted(listed + hidden) == list(list_builtin_suites())
     assert max(map(len, rows)) <= 80
 

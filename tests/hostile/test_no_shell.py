@@ -32,8 +32,8 @@ ALLOWED_SCRIPTS = {
     ): "a constant, and a file",
     ("load/image/runtime.py", "text"): "a constant, and two files of the package",
     ("lab/crowd.py", "script"): "a file of the package",
-    ("measure/workloads/cpu/spec.py", "script"): "a file of the package",
-    ("measure/workloads/memory/spec.py", "script"): "a file of the package",
+    ("measure/workloads/base/cpu_stress.py", "script"): "a file of the package",
+    ("measure/workloads/base/memory_stress.py", "script"): "a file of the package",
     ("safety/etcd/recover/restore_steps/commands.py", "script"): "a literal of each caller",
     (
         "access/inventory/proxy_command.py",

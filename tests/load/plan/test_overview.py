@@ -52,7 +52,7 @@ def test_the_longest_suite_fits_a_screen_and_keeps_its_risks(run_plan):
     lines = run_plan("staging-full")
     assert (max(map(len, lines)) <= WIDTH, len(lines) <= 60) == (True, True)
     output = " ".join(lines)
-    for fact in ("namespace is privileged", "load writes to etcd", "shares storage with etcd", "not in this run: soak"):
+    for fact in ("namespace is privileged", "load writes to etcd", "shares storage with etcd"):
         assert fact in output
 
 

@@ -26,7 +26,7 @@ def find_problems(folder, suite, override):
 
 
 def test_command_lowers_a_soaks_idle_pods_to_what_every_node_fits(tmp_path):
-    given, advised = "soak.params.idle_pods=50", "soak.params.idle_pods=8"
+    given, advised = "soak.params.idle_pods=50", "soak.params.idle_pods=6"
     problems = find_problems(tmp_path, "soak-full", given)
     command = suggest_next_step(
         problems, Invocation(RunOptions(phasefile="soak-full", overrides=(given,)), is_builtin_suite=True)

@@ -103,7 +103,7 @@ def test_reboot_after_an_orderly_stop_passes(soak):
 def test_advice_after_a_bare_resume_has_the_inherited_options(soak):
     soak.run(soak_for="3m", overrides=("soak.params.workers=2",), phases="soak", end=CUT, after_s=60)
     commands = [finding.command for finding in soak.run("r1").phases[0].findings]
-    assert "stressor run soak --phases soak --set soak.params.workers=2 --for 30m" in commands
+    assert "stressor run soak --phases soak --for 30m --set soak.params.workers=2" in commands
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ def test_latency_that_doubles_with_each_stage_is_no_drift(tmp_path):
 
 
 def test_advice_for_short_stages_gives_each_stage_two_hours(tmp_path):
-    assert "--stages 25%,50%,75% --for 6h" in read_summary(write_staged_soak(tmp_path))
+    assert "--for 6h --stages 25%,50%,75%" in read_summary(write_staged_soak(tmp_path))
 
 
 @pytest.mark.slow

@@ -13,9 +13,11 @@ from stressor.base.common.framing import build_script_argv, parse_facts
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import StepPart
 from stressor.measure.registry import evaluate_phase
+from stressor.measure.report.model import Requirements
 from stressor.measure.report.results.assessment.demand import RunPhase
 from stressor.measure.report.results.assessment.model import Status
 from stressor.measure.report.results.assessment.observations import observe_phase
+from stressor.measure.report.results.assessment.required import Need
 from stressor.measure.soak.kernel_limits import CONNTRACK, INOTIFY, KERNEL_LIMITS_SCRIPT, parse_kernel_limits
 from tests.measure.soak.test_events import soak  # noqa: F401
 from tests.support.crowded_host import SHELLS
@@ -112,7 +114,7 @@ def test_high_use_is_a_fix_and_unknown_use_a_remark(soak, changes, output, codes
     readings, result = hold_pods(soak, output, **changes)
     assert [host for _, host in readings] == ["n1", "n2"]
     assert (result.verdict, list_codes(result)) == (Verdict.PASS, codes)
-    for observation in observe_phase(RunPhase("r1", result)):
+    for observation in observe_phase(RunPhase("r1", result), Need(Requirements(), ())):
         if observation.code in CODES:
             assert observation.status is Status.MET
             assert observation.is_remark is (observation.code == "kernel-limits-unknown")

@@ -175,7 +175,7 @@ def _parse_cores(value: ParamValue) -> float:
 
 
 REQUEST_CHECKS: Mapping[str, ParamValidator] = {
-    "cpu_request": require_range(_parse_cores, "1m", "1024"),
+    "cpu_request": require_range(_parse_cores, "1m", "64"),
     "memory_request": require_range(parse_size_param, "1MiB", "64GiB"),
 }
 

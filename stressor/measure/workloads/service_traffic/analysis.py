@@ -60,14 +60,26 @@ def _count_requests(evidence: PartEvidence) -> Tallies:
             failed = _read_tally(result, check, "failed")
             if not failed.sent or not _was_serving(evidence.part, results.get(server), result):
                 continue
+            unreachable = _read_tally(result, check, "unreachable")
+            starved_ratio = max(_compute_starved_ratio(evidence.part, results[end]) for end in (node, server))
+            if 0 < failed.bad + unreachable.bad <= starved_ratio * failed.sent:
+                # A request also times out while a pod waits for a CPU. That node has no result, so it cannot pass.
+                continue
             if check == "service":
                 tallies.service[node] = failed
             else:
                 tallies.large[node, server] = failed
             if server != node:
                 earlier = tallies.unreachable.get((node, server), Tally())
-                tallies.unreachable[node, server] = earlier + _read_tally(result, check, "unreachable")
+                tallies.unreachable[node, server] = earlier + unreachable
     return tallies
+
+
+def _compute_starved_ratio(part: StepPart, result: LoadResult) -> float:
+    """Return the share of a pod's lookups that waited for a CPU, or 0 if enough of them were timed."""
+    if not describe_shortfall(part, result):
+        return 0.0
+    return _read_tally(result, "dns", "starved").bad / (spec.LOOKUPS_PER_S * part.duration_s)
 
 
 def _was_serving(part: StepPart, server: LoadResult | None, client: LoadResult) -> bool:

@@ -138,7 +138,9 @@ def test_i12_load_that_was_not_held_cannot_be_told(phases, requirements, code):
     assessment = assess(phases, requirements)
     assert assessment.verdict is Readiness.CANNOT_TELL
     advised = "stressor run readiness" + (" --for 10m" if code == "pod-startup" else "")
-    assert list_rows(assessment, Status.NOT_MEASURED)[code].command == advised
+    # A second run would leave out the same load.
+    is_left_out = phases is CANNOT_TELL["left out"][0]
+    assert list_rows(assessment, Status.NOT_MEASURED)[code].command == ("" if is_left_out else advised)
 
 
 def test_first_line_names_the_load_and_a_search_gives_the_headroom():

@@ -20,10 +20,11 @@ def load(tmp_path, text):
 
 def test_example_has_every_key(tmp_path):
     pods = (PodRequirement(6, 250, 256 * 2**20, True),)
-    assert load_requirements(EXAMPLE) == Requirements(pods, 100, 0.5, None, 1)
+    assert load_requirements(EXAMPLE) == Requirements(pods, 100, 0.5, None, 1, cpu_in_use="50%", memory_in_use="50%")
     uncommented = re.sub(r"(?m)^# (\w+: )", r"\1", EXAMPLE.read_text())
     accept = {"reserved-unsafe": "the nodes are replaced next month"}
-    assert load(tmp_path, uncommented) == Requirements(pods, 100, 0.5, 40, 1, 100, ("shop",), True, accept)
+    expected = Requirements(pods, 100, 0.5, 40, 1, 100, ("shop",), True, accept, "50%", "50%")
+    assert load(tmp_path, uncommented) == expected
 
 
 @pytest.mark.parametrize(

@@ -62,6 +62,25 @@ def test_policy_makes_blocked_traffic_a_doubt_but_does_not_explain_lost_large_pa
     assert list_codes(build_evidence(policies=["deny"])) == []
 
 
+STARVED = {"dns_sent": 2000, "dns_starved": 969}
+
+
+@pytest.mark.parametrize(
+    ("options", "codes"),
+    [
+        ({"b": {**STARVED, "service_failed": 5}}, []),
+        ({"a": STARVED, "b": {"pod_0_unreachable": 5}}, []),
+        ({"b": {**STARVED, "service_failed": 200}}, ["service-unreachable"]),
+        ({"b": {"dns_sent": 2850, "dns_starved": 150, "service_failed": 5}}, ["service-unreachable"]),
+    ],
+    ids=["client", "server", "more than the lack of CPU explains", "a node that has a result"],
+)
+def test_timeouts_on_a_node_without_free_cpu_are_not_the_networks(options, codes):
+    evidence = build_evidence(**options)
+    assert list_codes(evidence) == codes
+    assert codes or analysis.measure_need(evidence).delivered < 3
+
+
 def test_killed_server_is_no_fault_of_the_network():
     evidence = build_evidence(b={"pod_0_unreachable": 70, "service_unreachable": 70})
     evidence = replace(evidence, results={**evidence.results, "a": LoadResult("a", Verdict.UNKNOWN)})
