@@ -300,7 +300,8 @@ def test_follow_up_still_passes_over_a_worker_that_has_recovered(operator, monke
     monkeypatch.setattr(run_service, "record_verdict", lambda *_: True)
     monkeypatch.setattr(preparation, "find_stopped_soak", lambda _run: None)
     monkeypatch.setattr(preparation, "resume_run", lambda _run, source: (source, None))
-    monkeypatch.setattr(preparation, "_choose_requirements", lambda *_: None)
+    for name in ("find_journal", "read_journal", "read_requirements"):
+        monkeypatch.setattr(preparation, name, lambda _: None)
     monkeypatch.setattr(follow_up, "is_follow_up_due", lambda *_: True)
     monkeypatch.setattr(follow_up, "restore_default_signals", lambda: None)
     monkeypatch.setattr(follow_up, "load_reservation", lambda *_: SimpleNamespace(verify=lambda: None))
