@@ -10,6 +10,8 @@ from stressor.measure.soak.events_model import POLL_PERIOD_S
 from stressor.measure.soak.kernel_limits import KERNEL_LIMITS_TOPIC, LimitUsage
 from stressor.measure.workloads.base.leftovers import (
     LEFTOVERS_TOPIC,
+    MIN_AGE_S,
+    MIN_READINGS,
     Leftover,
     LeftoverTracker,
     find_shown_uids,
@@ -28,10 +30,14 @@ MIN_POLL_PERIOD_S, MIN_PERIOD_PER_HOST_S = 15.0, 1.0
 
 def compute_poll_period_s(hold_s: float, host_count: int, *, has_churn: bool) -> float:
     """Return how often to poll the hosts. Only leaks and leftovers need more than the usual polls."""
-    if not has_churn and hold_s < trends.MIN_LEAK_HOLD_S:
+    if hold_s >= trends.MIN_LEAK_HOLD_S:
+        wanted_s = hold_s / READINGS_PER_HOLD
+    elif has_churn:
+        # On a busy node, a poll delays the pod starts that the soak times. So take only what the leftovers need.
+        wanted_s = (hold_s - MIN_AGE_S) / MIN_READINGS
+    else:
         return POLL_PERIOD_S
-    wanted_s = min(hold_s / READINGS_PER_HOLD, MAX_READING_PERIOD_S)
-    period_s = max(wanted_s, MIN_POLL_PERIOD_S, MIN_PERIOD_PER_HOST_S * host_count)
+    period_s = max(min(wanted_s, MAX_READING_PERIOD_S), MIN_POLL_PERIOD_S, MIN_PERIOD_PER_HOST_S * host_count)
     return min(POLL_PERIOD_S, period_s)
 
 
