@@ -21,25 +21,9 @@ _STRING_OR_NON_FINITE = re.compile(r"""("[^"\\]*(?:\\.[^"\\]*)*"?)|-?\b(?:inf|na
 """Ceph 18 prints a bare `inf` or `nan` in a pool's read_balance, which is not valid JSON."""
 _VIRTIO = "vd"
 """The device name prefix of virtio disks, whose ids the hypervisor assigns."""
-_LOCAL_DISK_PATH = re.compile(
-    r"""(pci|platform|usb)-[\w:.]+-(
-        ata-[\d.]+
-        | nvme-\d+
-        | sas-[\w-]+-lun-0
-        | scsi-\d+:\d+:\d+:0  # A disk or volume of a RAID controller.
-        | scsi-\d+:1:0:\d+  # Smart Array controllers number their own volumes as LUNs on bus 1.
-    )$""",
-    re.VERBOSE,
-)
-"""The end of a local disk's link in /dev/disk/by-path (systemd's udev-builtin-path_id.c). Other LUNs are volumes of an
-array. Fibre Channel has `fc-`, iSCSI has `iscsi-`, and NVMe over Fabrics has no bus or no link."""
-_ARRAY_MODELS = (
-    *("shared_perc", "dell_md3", "dellemc_me", "msa_1", "msa_2", "p2000_g3", "inf-01-00", "de_series", "eternus"),
-    *("netapp_lun", "flasharray", "3pardata", "nimble", "vraid", "symmetrix", "powerstore", "compellent", "ibm_2145"),
-    *("open-v", "xsg1", "infinibox", "lio-org"),
-)
-"""Parts of the ids of common arrays (most from multipath-tools' hwtable.c). Their volumes have a local path as LUN 0
-on SAS, behind a controller that blades share, or when a hypervisor passes them through."""
+_LOCAL_DISK_PATH = re.compile(r"(pci|platform)-[\w:.]+-(ata-[\d.]+|nvme-\d+)$")
+"""The end of a local disk's link in /dev/disk/by-path (systemd's udev-builtin-path_id.c). On SAS and SCSI, an array's
+first volume has the same path as a disk, so those prove nothing. NVMe over Fabrics has no bus or no link."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,11 +176,11 @@ def _parse_osd(document: Mapping[str, Any]) -> Osd:
     devices = [entry for entry in str(document.get("devices", "")).split(",") if entry]
     ids = [_parse_disk_id(entry) for entry in str(document.get("device_ids", "")).split(",") if entry]
     is_complete = len(ids) == len(devices) and all(ids)
-    non_local = tuple(_describe_non_local_devices(devices, ids, str(document.get("device_paths", ""))))
+    non_local = tuple(_describe_non_local_devices(devices, str(document.get("device_paths", ""))))
     return Osd(str(document.get("hostname", "")), frozenset(ids if is_complete else ()), non_local)
 
 
-def _describe_non_local_devices(devices: Iterable[str], ids: Iterable[str], device_paths: str) -> Iterator[str]:
+def _describe_non_local_devices(devices: Iterable[str], device_paths: str) -> Iterator[str]:
     """Ceph lists the disks below LVM and multipath devices, and leaves a disk without a link out of `device_paths`."""
     paths = dict(entry.partition("=")[::2] for entry in device_paths.split(","))
     for device in devices:
@@ -204,9 +188,6 @@ def _describe_non_local_devices(devices: Iterable[str], ids: Iterable[str], devi
             yield f"no path for {device}"
         elif not _LOCAL_DISK_PATH.search(paths[device]):
             yield paths[device]
-    for disk_id in ids:
-        if any(model in disk_id.lower() for model in _ARRAY_MODELS):
-            yield disk_id
 
 
 def _parse_disk_id(entry: str) -> str:

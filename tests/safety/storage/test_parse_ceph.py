@@ -161,12 +161,6 @@ def compare_with_devices(number: int, disk_id: str, *paths: str):
         (DISK, ["platform-40000000.sata-ata-1"]),
         (DISK, [f"{HBA}-nvme-1"]),
         (DISK, [f"{HBA}-pci-10000:01:00.0-nvme-1"]),  # Intel VMD
-        (DISK, [f"{HBA}-sas-phy4-lun-0"]),
-        (DISK, [f"{HBA}-sas-0x5000cca2917a4f39-lun-0"]),
-        (DISK, [f"{HBA}-sas-exp0x500304801f5a1e3f-phy7-lun-0", f"{HBA}-sas-exp0x500304801f5a1e7f-phy7-lun-0"]),
-        (DISK, [f"{HBA}-usb-0:1:1.0-scsi-0:0:0:0"]),
-        ("AVAGO_HW-SAS3408_008a5bb4bcfb2472", [f"{HBA}-scsi-0:2:2:0"]),
-        ("HP_LOGICAL_VOLUME_PDNLH0BRH8", [f"{HBA}-scsi-0:1:0:3"]),
     ],
 )
 def test_local_disks_of_separate_machines_are_disjoint(disk_id: str, paths: list[str]) -> None:
@@ -185,6 +179,13 @@ def test_local_disks_of_separate_machines_are_disjoint(disk_id: str, paths: list
         (DISK, ["nvme-53"]),  # NVMe over Fabrics
         (DISK, [""]),
         (DISK, [f"{HBA}-nvme-1", ""]),
+        (DISK, [f"{HBA}-sas-phy4-lun-0"]),
+        (DISK, [f"{HBA}-sas-0x5000cca2917a4f39-lun-0"]),
+        (DISK, [f"{HBA}-sas-exp0x500304801f5a1e3f-phy7-lun-0", f"{HBA}-sas-exp0x500304801f5a1e7f-phy7-lun-0"]),
+        (DISK, [f"{HBA}-usb-0:1:1.0-scsi-0:0:0:0"]),
+        ("AVAGO_HW-SAS3408_008a5bb4bcfb2472", [f"{HBA}-scsi-0:2:2:0"]),
+        ("HP_LOGICAL_VOLUME_PDNLH0BRH8", [f"{HBA}-scsi-0:1:0:3"]),
+        ("SEAGATE_5565_00c0ff5112a4", [f"{HBA}-sas-0x500c0ff29a1b2400-lun-0"]),
         ("DELL_Shared_PERC8_00a1b2c3", [f"{HBA}-scsi-0:2:1:0"]),
         ("DellEMC_ME5_00c0ff64a1b2", [f"{HBA}-sas-0x500c0ff29a1b2400-lun-0"]),
         ("PURE_FlashArray_6B1A2C3D", [f"{HBA}-scsi-0:0:1:0"]),  # Passed through by a hypervisor
