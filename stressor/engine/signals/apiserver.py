@@ -7,8 +7,8 @@ fires its gate anyway.
 from stressor.base.model.signals import Sample, SignalSpec, SignalSubject
 
 READYZ_PERIOD_S = 2.0
-"""Twice the 1 s polling interval, because a response may use its whole 1 s deadline and three slow ones may only mean a
-busy local machine. The signal goes stale after 6 s."""
+"""Twice the 1 s polling interval, because three slow responses may only mean a busy local machine. The signal goes
+stale after 6 s."""
 
 READYZ_SIGNALS = (
     SignalSpec(

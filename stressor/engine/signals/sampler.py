@@ -7,6 +7,7 @@ import math
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from http import HTTPStatus
 
 from stressor.access.net import tunnel
 from stressor.access.ssh.base import Remote
@@ -24,6 +25,9 @@ from stressor.engine.signals.unknown import build_unknown_samples
 
 SCRAPE_DEADLINE_S = 1.0
 """A slower scrape counts as no response."""
+READYZ_DEADLINE_S = 6.0
+"""/readyz reads from etcd, so on slow storage a ready server can take over a second. kubeadm's probe waits 15 s, but
+an answer after this time comes too late for the gate."""
 SCRAPE_PERIOD_S = 1.0
 """At most one request a second per endpoint (I10)."""
 METRICS_BYTES = 4_000_000
@@ -127,26 +131,43 @@ class RequestSlots:
 class ReadyzReader:
     """Polls one API server's /readyz. `probe` returns status, body and seconds, or raises.
 
-    It gives up no slot while the server is unready or silent, because a gate may be counting seconds.
+    One request is in flight at a time. It gives up no slot while the server is unready, late or silent, because a gate
+    may be counting seconds.
     """
 
     source: str
     probe: Callable[[float], tuple[int, bytes, float]]
     slots: RequestSlots
+    clock: Clock
     _is_healthy: bool = field(default=True, init=False)
 
     def read(self, at_s: float) -> tuple[Sample, ...]:
-        """Return both samples, or none in a slot that belongs to /metrics."""
+        """Return both samples, after unknown ones for each second of waiting. Return none in a slot of /metrics."""
         if self._is_healthy and not self.slots.claim_for_readyz():
             return ()
         self._is_healthy = False
         try:
-            status, body, took_s = self.probe(SCRAPE_DEADLINE_S)
+            status, body, took_s = self.probe(READYZ_DEADLINE_S)
         except StressorError as error:
-            return build_unknown_samples(apiserver.READYZ_SIGNALS, self.source, at_s, str(error))
-        ready, took = apiserver.parse_readyz(status, body, took_s, source=self.source, at_s=at_s)
-        self._is_healthy = ready.value != 0.0
-        return ready, took
+            return self._build_silence(at_s, str(error))
+        arrived_s = self.clock.now_s()
+        if arrived_s - at_s < SCRAPE_DEADLINE_S:
+            ready, took = apiserver.parse_readyz(status, body, took_s, source=self.source, at_s=at_s)
+            self._is_healthy = ready.value != 0.0
+            return ready, took
+        silence = self._build_silence(at_s, f"/readyz returned {status} after {arrived_s - at_s:.1f} s")
+        if status != HTTPStatus.OK:
+            # As a value, a late failure would restart the gate's count, and so delay the stop.
+            return silence
+        return (*silence, *apiserver.parse_readyz(status, body, took_s, source=self.source, at_s=arrived_s))
+
+    def _build_silence(self, sent_s: float, reason: str) -> tuple[Sample, ...]:
+        """Reports count the polls without an answer, so a long wait gives one for each second."""
+        samples: list[Sample] = []
+        for poll in range(max(1, int((self.clock.now_s() - sent_s) / SCRAPE_PERIOD_S))):
+            poll_s = sent_s + poll * SCRAPE_PERIOD_S
+            samples += build_unknown_samples(apiserver.READYZ_SIGNALS, self.source, poll_s, reason)
+        return tuple(samples)
 
 
 @dataclass(slots=True)

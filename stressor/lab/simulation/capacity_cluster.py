@@ -12,7 +12,7 @@ from stressor.base.stats.latency import count_by_bucket
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.gate_margin import READY_SIGNAL
-from stressor.engine.signals.sampler import SCRAPE_DEADLINE_S
+from stressor.engine.signals.sampler import READYZ_DEADLINE_S, SCRAPE_PERIOD_S
 from stressor.lab.simulation.api_generator import ApiGenerator
 from stressor.lab.simulation.api_models import (
     PAUSE_RANGE_S,
@@ -90,16 +90,26 @@ class CapacityCluster(MemoryRampCluster):
     _reported_s: float = field(default=0.0, init=False)
     _loads: dict[int, float] = field(default_factory=dict, init=False)
     _election_s: dict[int, float] = field(default_factory=dict, init=False)
+    _readyz_requests: dict[str, tuple[float, float]] = field(default_factory=dict, init=False)
 
     def read_signal(self, signal: str, source: str) -> float | None:
         if self._has_fault(SimFault.PROBE_NONE):
             return None
         if signal == READY_SIGNAL:
-            # An overloaded server does not report that it is unready. Its /readyz times out, which gives no value.
-            return 1.0 if self._draw_latency_s(self._slots[0]) <= SCRAPE_DEADLINE_S else None
+            return self._poll_readyz(source)
         if signal == LEADER_CHANGES_SIGNAL:
             return float(self.at_s in self._election_s.values())
         return SimCluster.read_signal(self, signal, source)
+
+    def _poll_readyz(self, server: str) -> float | None:
+        """An overloaded server does not report that it is unready. It answers late, and gives no value until then."""
+        if server not in self._readyz_requests:
+            self._readyz_requests[server] = (self.at_s, self._draw_latency_s(self._slots[0]))
+        sent_s, took_s = self._readyz_requests[server]
+        if min(took_s, READYZ_DEADLINE_S) > self.at_s - sent_s + SCRAPE_PERIOD_S:
+            return None
+        del self._readyz_requests[server]
+        return 1.0 if took_s <= READYZ_DEADLINE_S else None
 
     def _build_load_result(self, node: str, step: Step) -> LoadResult:
         """All load but the API generator's reaches its level."""

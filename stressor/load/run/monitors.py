@@ -163,7 +163,7 @@ def start_monitors(
             sampler.start(f"etcd-{host.name}", reader.read)
     for index, (source, probe) in enumerate(probes.items()):
         slots = RequestSlots(advance=index * (metrics_every - 1) // len(probes), metrics_every=metrics_every)
-        readyz_reader = ReadyzReader(source, probe.fetch_readyz, slots)
+        readyz_reader = ReadyzReader(source, probe.fetch_readyz, slots, sampler.clock)
         sampler.start(f"api-{source}", readyz_reader.read, compute_readyz_delay_s(index, len(probes)))
         scrape_api = _build_apiserver_scraper(probe, partial(on_queue_lengths, source))
         metrics_reader = ApiMetricsReader(source, recorder.wrap_apiserver_scraper(source, scrape_api), slots)

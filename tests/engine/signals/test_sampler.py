@@ -1,6 +1,7 @@
 """Readers: which request goes out in which second, and how missing responses are handled."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -48,7 +49,7 @@ def test_i10_api_server_gets_one_request_per_second_in_total() -> None:
         return build_scrape(1)
 
     slots = RequestSlots()
-    readyz = ReadyzReader("cp-1", ask, slots)
+    readyz = ReadyzReader("cp-1", ask, slots, SimpleNamespace(now_s=lambda: at_s))
     metrics = ApiMetricsReader("cp-1", scrape, slots)
     seconds = 3 * METRICS_EVERY
     for at_s in range(seconds):
@@ -67,10 +68,34 @@ def test_readyz_is_polled_every_second_while_unready_or_silent() -> None:
         return 500, b"[-]etcd failed", 0.01
 
     samples: list[tuple[Sample, ...]] = []
-    reader = ReadyzReader("cp-1", ask, RequestSlots())
+    reader = ReadyzReader("cp-1", ask, RequestSlots(), SimpleNamespace(now_s=lambda: at_s))
     for at_s in range(3 * METRICS_EVERY):
         samples.append(reader.read(float(at_s)))
     assert all(samples)
+
+
+@pytest.mark.parametrize(
+    ("status", "took_s", "readings"),
+    [
+        (200, 0.5, [(10.0, 1.0)]),
+        (200, 2.5, [(10.0, None), (11.0, None), (12.5, 1.0)]),
+        (500, 0.5, [(10.0, 0.0)]),
+        (500, 2.5, [(10.0, None), (11.0, None)]),
+        (200, 7.0, [(10.0 + second, None) for second in range(6)]),
+    ],
+)
+def test_a_late_200_counts_when_it_arrives_and_a_late_failure_is_silence(status, took_s, readings) -> None:
+    def ask(deadline_s: float) -> tuple[int, bytes, float]:
+        clock.now_s = lambda: 10 + min(took_s, deadline_s)
+        if took_s > deadline_s:
+            raise KubeError("timed out")
+        return status, b"", took_s
+
+    clock = SimpleNamespace()
+    reader = ReadyzReader("cp-1", ask, RequestSlots(), clock)
+    assert [(item.at_s, item.value) for item in reader.read(10.0) if item.signal == "apiserver_ready"] == readings
+    # The next slot belongs to /metrics, but only a timely 200 gives it up.
+    assert bool(reader.read(clock.now_s())) is (readings != [(10.0, 1.0)])
 
 
 def test_two_scrapes_make_a_window() -> None:
