@@ -21,6 +21,7 @@ _KUBEADM_CONFIG = "etc/kubernetes/stressor-kubeadm.yaml"
 _INIT_LIMIT_S = 240.0
 """`kubeadm init` takes 7-9 s on an idle machine, a join 9-30 s."""
 _READY_LIMIT_S = 150.0
+_UNREADY_TAINTS = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
 _API_NAME = "kubernetes.default.svc.cluster.local"
 _SHARED_PKI = ("ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key").split()
 """Files that all control-plane nodes of a stacked cluster must share."""
@@ -114,13 +115,16 @@ def run_kubectl(paths: LabPaths, program: Path, *argv: str, timeout_s: float = 1
 
 
 def find_unready_nodes(node_list: str, expected: frozenset[str]) -> frozenset[str]:
-    """Return the `expected` nodes that are not Ready in the output of `kubectl get nodes -o json`."""
-    ready = {
-        item["metadata"]["name"]
-        for item in json.loads(node_list)["items"]
-        for condition in item["status"].get("conditions", [])
-        if condition["type"] == "Ready" and condition["status"] == "True"
-    }
+    """Return the `expected` nodes that are not Ready in the output of `kubectl get nodes -o json`.
+
+    A node keeps its not-ready taint for some seconds after it became Ready, and preflight refuses it until then.
+    """
+    ready = set()
+    for node in json.loads(node_list)["items"]:
+        conditions = {condition["type"]: condition["status"] for condition in node["status"].get("conditions", [])}
+        taints = {taint["key"] for taint in node.get("spec", {}).get("taints", [])}
+        if conditions.get("Ready") == "True" and taints.isdisjoint(_UNREADY_TAINTS):
+            ready.add(node["metadata"]["name"])
     return expected - ready
 
 

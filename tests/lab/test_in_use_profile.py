@@ -75,3 +75,9 @@ def test_one_failed_request_fails_all(running_lab, sent):
     requests = [ApiRequest("DELETE", "/accepted"), ApiRequest("DELETE", "/rejected")]
     with pytest.raises(LabError, match="rejected"):
         admin_api.send_concurrently(running_lab, requests, {HTTPStatus.OK})
+
+
+def test_a_ready_node_is_unready_while_it_has_the_not_ready_taint():
+    node = {"metadata": {"name": "a"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+    node["spec"] = {"taints": [{"key": "node.kubernetes.io/not-ready", "effect": "NoExecute"}]}
+    assert cluster.find_unready_nodes(json.dumps({"items": [node]}), frozenset("a")) == {"a"}
