@@ -15,6 +15,7 @@ from stressor.base.model.plans import ParamValue, Phase
 from stressor.load.plan.obstacles import Obstacle
 from stressor.measure.soak.stages import MAX_TOTAL_PODS
 from stressor.measure.workloads.base import need_params
+from stressor.measure.workloads.base.need_params import FewerPods
 from stressor.measure.workloads.base.paced_pods import IDLE_POD, SLOT_SHARE
 from stressor.measure.workloads.base.soak_part import API_PER_S, CHURN_PER_S, GENERATOR_POD_PER_S
 
@@ -60,10 +61,11 @@ def add_pod_layout(phase: Phase, workers: Sequence[Worker]) -> Phase:
         needed = placed = _count_pods(layout)
     held = _choose_sample(layout, phase.nodes)
     params[need_params.NEEDED_PODS] = needed
-    is_partial = _count_pods(held) < needed == _count_pods(layout)
-    is_sample = is_partial and bool(held) and (needed > MAX_TOTAL_PODS or len(phase.nodes) >= MAX_LOADED_WORKERS)
-    params[need_params.PODS_SAMPLED], params[need_params.PODS_ELSEWHERE] = is_sample, is_partial and not is_sample
-    params[need_params.PODS_LACK_SLOTS] = _count_pods(layout) < needed == placed
+    if _count_pods(layout) < needed == placed:
+        params[need_params.FEWER_PODS] = FewerPods.NO_SLOTS.value
+    elif _count_pods(held) < needed == _count_pods(layout):
+        is_sample = bool(held) and (needed > MAX_TOTAL_PODS or len(phase.nodes) >= MAX_LOADED_WORKERS)
+        params[need_params.FEWER_PODS] = (FewerPods.SAMPLE if is_sample else FewerPods.ELSEWHERE).value
     params[need_params.NO_REQUESTS] = not _has_room(held, workers, phase.nodes, other_pods)
     pods = {node: tuple(RequiredPods(count, *size[:2]) for size, count in groups) for node, groups in held.items()}
     params[need_params.POD_LAYOUT] = need_params.format_layout(pods)

@@ -184,17 +184,17 @@ def lay_out(workers, loaded, pods, slots=110):
 
 def test_beyond_500_pods_whole_workers_are_a_sample_at_the_same_density():
     params = lay_out(workers=100, loaded=100, pods=4000)
-    assert (list(count_pods_by_node(params).values()), params[need_params.PODS_SAMPLED]) == ([40] * 12, True)
+    assert (list(count_pods_by_node(params).values()), params[need_params.FEWER_PODS]) == ([40] * 12, "sample")
 
 
 def test_fewer_pods_that_fit_only_with_workers_without_load_are_no_sample():
     params = lay_out(workers=20, loaded=2, pods=400)
-    assert (params[need_params.PODS_SAMPLED], params[need_params.PODS_ELSEWHERE]) == (False, True)
+    assert params[need_params.FEWER_PODS] == need_params.FewerPods.ELSEWHERE
 
 
 def test_pods_that_need_every_slot_are_no_sample():
     params = lay_out(workers=2, loaded=2, pods=220)
-    assert (params[need_params.PODS_SAMPLED], params[need_params.PODS_LACK_SLOTS]) == (False, True)
+    assert params[need_params.FEWER_PODS] == need_params.FewerPods.NO_SLOTS
 
 
 SIZES = st.tuples(st.integers(1, 9), st.integers(0, 9), st.just(1))

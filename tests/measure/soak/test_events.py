@@ -121,13 +121,6 @@ class Soak:
         self.kill_counts[host] += len(programs)
 
 
-@pytest.fixture
-def soak(monkeypatch):
-    monkeypatch.setattr(events_collector, "start_collector", lambda work, _: work())
-    monkeypatch.setattr(events_collector, "RETRY_DELAY_S", 0)
-    return Soak()
-
-
 def find_text(result, code):
     (text,) = [finding.text for finding in result.findings if finding.code == code]
     return text

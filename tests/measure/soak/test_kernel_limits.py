@@ -19,7 +19,6 @@ from stressor.measure.report.results.assessment.model import Status
 from stressor.measure.report.results.assessment.observations import observe_phase
 from stressor.measure.report.results.assessment.required import Need
 from stressor.measure.soak.kernel_limits import CONNTRACK, INOTIFY, KERNEL_LIMITS_SCRIPT, parse_kernel_limits
-from tests.measure.soak.test_events import soak  # noqa: F401
 from tests.support.crowded_host import SHELLS
 from tests.support.host_tree import HostTree
 
@@ -110,7 +109,7 @@ def list_codes(result):
     ],
     ids=["at the limit", "inotify", "conntrack", "listing stopped", "malformed"],
 )
-def test_high_use_is_a_fix_and_unknown_use_a_remark(soak, changes, output, codes):  # noqa: F811
+def test_high_use_is_a_fix_and_unknown_use_a_remark(soak, changes, output, codes):
     readings, result = hold_pods(soak, output, **changes)
     assert [host for _, host in readings] == ["n1", "n2"]
     assert (result.verdict, list_codes(result)) == (Verdict.PASS, codes)
@@ -120,11 +119,11 @@ def test_high_use_is_a_fix_and_unknown_use_a_remark(soak, changes, output, codes
             assert observation.is_remark is (observation.code == "kernel-limits-unknown")
 
 
-def test_i10_soak_without_held_pods_reads_nothing(soak):  # noqa: F811
+def test_i10_soak_without_held_pods_reads_nothing(soak):
     readings, result = hold_pods(soak, build_output(root=128))
     assert (readings, list_codes(result)) == ([], [])
 
 
-def test_i11_nodes_that_are_being_drained_are_not_read(soak):  # noqa: F811
+def test_i11_nodes_that_are_being_drained_are_not_read(soak):
     readings, result = hold_pods(soak, build_output(), drain_s=60, parts=(FILL,))
     assert (readings, set(list_codes(result))) == ([], {"kernel-limits-unknown"})

@@ -15,11 +15,10 @@ from stressor.measure.soak.objective import report_failing_services
 from stressor.measure.workloads.base.analysis import Silence, TimeWindow
 from stressor.measure.workloads.base.leftovers import LeftoverCount, LeftoverKind, report_leftovers
 from tests.measure.soak.test_analysis import build_soak
-from tests.measure.soak.test_events import START_S, UPTIME_S, soak
+from tests.measure.soak.test_events import START_S, UPTIME_S
 from tests.measure.soak.test_leftovers_script import get_uid
 from tests.support.phase_evidence import build_series
 
-__all__ = ["soak"]
 CHURN = (StepPart("pod_rate", ("n1",), {"starts_per_s": 0.2}, 570.0),)
 HOLD_END_S = 630
 

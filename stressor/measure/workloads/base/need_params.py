@@ -6,6 +6,7 @@ A step's parameters are single values, so lists are JSON. They are read from jou
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import astuple, replace
+from enum import StrEnum
 from functools import lru_cache
 
 from stressor.access.kube.job import LoadRequirements
@@ -29,26 +30,38 @@ REQUIRED_PODS, SURVIVES_LOSS = "required_pods", "survives_loss"
 POD_LAYOUT = "pod_layout"
 """The pods that each node holds."""
 NEEDED_PODS, LOST_WORKER, CLUSTER_WORKERS = "needed_pods", "lost_worker", "cluster_workers"
-PODS_SAMPLED, PODS_LACK_SLOTS, PODS_ELSEWHERE = "pods_sampled", "pods_lack_slots", "pods_elsewhere"
-"""Why the layout has fewer pods than are needed and fit: it is a sample, stressor's other pods need those slots, or
-the rest fits only on workers without load."""
+FEWER_PODS = "fewer_pods"
 NO_REQUESTS = "no_requests"
 """The required pods leave no room, so stressor's other pods request nothing."""
 
 PARAMS = (
-    *(NEEDED_API, NEEDED_STARTS, NEEDED_CPU, NEEDED_MEMORY, NEEDED_CORES, NEEDED_BYTES, REQUIRED_PODS, SURVIVES_LOSS),
+    NEEDED_API,
+    NEEDED_STARTS,
+    NEEDED_CPU,
+    NEEDED_MEMORY,
+    NEEDED_CORES,
+    NEEDED_BYTES,
     NODE_LEVELS,
-    *(
-        POD_LAYOUT,
-        NEEDED_PODS,
-        LOST_WORKER,
-        CLUSTER_WORKERS,
-        PODS_SAMPLED,
-        PODS_LACK_SLOTS,
-        PODS_ELSEWHERE,
-        NO_REQUESTS,
-    ),
+    REQUIRED_PODS,
+    SURVIVES_LOSS,
+    POD_LAYOUT,
+    NEEDED_PODS,
+    LOST_WORKER,
+    CLUSTER_WORKERS,
+    FEWER_PODS,
+    NO_REQUESTS,
 )
+
+
+class FewerPods(StrEnum):
+    """Why the layout has fewer pods than are needed and fit."""
+
+    SAMPLE = "sample"
+    NO_SLOTS = "no_slots"
+    """stressor's other pods need those slots."""
+    ELSEWHERE = "elsewhere"
+    """The rest fits only on workers without load."""
+
 
 type PodLayout = Mapping[str, tuple[RequiredPods, ...]]
 

@@ -89,12 +89,13 @@ def _measure_need(evidence: PartEvidence) -> Delivery | None:
         return None
     planned = sum(map(need_params.count_pods, need_params.read_layout(part.params).values()))
     delivery = Delivery(NeedLoad.PODS, needed, planned, None if part.nodes else 0.0)
-    if step.params.get(need_params.PODS_SAMPLED) is True:
+    fewer_pods = step.params.get(need_params.FEWER_PODS)
+    if fewer_pods == need_params.FewerPods.SAMPLE:
         reason = f"{format_count(len(part.nodes), 'worker')} are a sample at the same density, and the rest is computed"
         delivery = replace(delivery, reason=reason, is_sample=True)
-    elif step.params.get(need_params.PODS_LACK_SLOTS) is True:
+    elif fewer_pods == need_params.FewerPods.NO_SLOTS:
         delivery = replace(delivery, reason="the other loads need some of the pod slots", is_generator_limit=True)
-    elif step.params.get(need_params.PODS_ELSEWHERE) is True:
+    elif fewer_pods == need_params.FewerPods.ELSEWHERE:
         reason = "the rest fits only on workers without load: add those to the inventory and to the phase's placement"
         delivery = replace(delivery, reason=reason, is_generator_limit=True)
     elif planned < needed:

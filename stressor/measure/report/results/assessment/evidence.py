@@ -106,7 +106,7 @@ class Evidence:
 
 
 def build_hold_command(*, is_managed: bool) -> str:
-    """The hold writes to etcd. On a managed cluster nobody watches that, so the operator must give a reason."""
+    """The hold writes to etcd. stressor cannot watch a managed one, so the operator must give a reason."""
     return "stressor run readiness" + (" --accept unwatched-etcd=REASON" if is_managed else "")
 
 
