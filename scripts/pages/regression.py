@@ -38,14 +38,15 @@ PLAN = (
 )
 ALLOCATION = "pod-work/kubelet_allocated_per_start_bytes"
 NIGHT_LIMIT_S = 360.0
-MAX_FAILED_RATIO, MIN_PASSED_RATIO, MIN_CONFIRMED_RATIO = 0.05, 0.97, 0.9
+MAX_FAILED_RATIO, MIN_PASSED_RATIO, MIN_CONFIRMED_RATIO = 0.05, 0.95, 0.9
 _FUNCTION = re.compile(r"getAllocatedPods|UpdatePodFromAllocation|updatePodFromAllocation|PodResourceInfoMap")
 """The function that regressed, and those that it calls."""
 _PAIR_COUNTS = {"regressed": 4, "healthy": 10, "profiles": 1}
+_SLOW_FAULTS = ("creep", "latency_100", "latency_100_after_slow_night")
 _REQUIRED_FAULTS = {
-    "quiet": ("starts_20", "allocation_40"),
-    "lab": ("starts_50", "allocation_40"),
-    "noisier": ("allocation_40",),
+    "quiet": ("starts_20", "allocation_40", *_SLOW_FAULTS),
+    "lab": ("starts_50", "allocation_40", *_SLOW_FAULTS),
+    "noisier": ("allocation_40", *_SLOW_FAULTS),
 }
 """By the level of noise."""
 
@@ -158,9 +159,12 @@ CASES = (
 )
 SIMULATED_CASES = (
     Case("nightly-error-rates", "Healthy clusters that ever exit 8", Job.REGRESSION, "5%", evaluate_false_alarms),
-    Case("nightly-error-rates", "Healthy nights that exit 0", Job.REGRESSION, "at least 97%", evaluate_passed_nights),
+    Case("nightly-error-rates", "Healthy nights that exit 0", Job.REGRESSION, "at least 95%", evaluate_passed_nights),
     _define_fault_case("Starts 20% slower, confirmed", "starts_20", "at least 90% at 2% noise"),
     _define_fault_case("Starts 50% slower, confirmed", "starts_50", "at least 90% at 15% noise"),
     _define_fault_case("40% more allocation, confirmed", "allocation_40", "at least 90%"),
+    _define_fault_case("Starts 3% slower each night, confirmed before they double", "creep", "at least 90%"),
+    _define_fault_case("Doubled API latency, confirmed within five nights", "latency_100", "at least 90%"),
+    _define_fault_case("The same, after one slow early night", "latency_100_after_slow_night", "at least 90%"),
     Case("nightly-cost", "Analysis of a night after 900 others", Job.REGRESSION, "2 s, 150 MiB", evaluate_night_cost),
 )

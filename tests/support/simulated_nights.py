@@ -36,6 +36,7 @@ class Variation(NamedTuple):
 
 START_TIME, START_RATE = "pod-fill/startup_mean_s", "pod-fill/pod_starts_per_s"
 ALLOCATION = "pod-work/kubelet_allocated_per_start_bytes"
+API_LATENCY = "api/at 30 requests/s: probe_write_p50_s"
 VARIATIONS = {
     START_RATE: Variation(1.5, 0.14, 0.04),
     START_TIME: Variation(2.0, 0.15, 0.04),
@@ -43,7 +44,7 @@ VARIATIONS = {
     "pod-fill/runtime_cpu_per_start_s": Variation(0.05, 0.13, 0.03),
     "pod-fill/kubelet_memory_bytes": Variation(60e6, 0.12, 0.12),
     "pod-fill/runtime_memory_bytes": Variation(65e6, 0.05, 0.05),
-    "api/at 30 requests/s: probe_write_p50_s": Variation(0.015, 0.24, 0.12),
+    API_LATENCY: Variation(0.015, 0.24, 0.12),
     "api/apiserver_cpu_per_request_s": Variation(0.009, 0.13, 0.03),
     "api/etcd_cpu_per_request_s": Variation(0.008, 0.13, 0.03),
     "api/apiserver_allocated_per_request_bytes": Variation(150e3, 0.03, 0.03),

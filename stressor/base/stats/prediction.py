@@ -3,7 +3,7 @@
 import math
 from collections.abc import Sequence
 from functools import cache
-from statistics import NormalDist
+from statistics import NormalDist, fmean, median
 from typing import NamedTuple
 
 from stressor.base.stats.inference import compute_t_p_value, find_critical_t
@@ -12,6 +12,11 @@ MIN_DEGREES_OF_FREEDOM = 9
 """Ten values at one level. With fewer, Student's t is so large that hardly anything would be outside the interval."""
 ASSUMED_WEIGHT = 3
 """Until then, an assumed standard deviation counts like this many values."""
+REFERENCE_VALUES = 20
+"""The first values of a level, which give its center."""
+MAX_OUTLIER_SHARE, OUTLIER_DEVIATIONS = 0.1, 5
+"""The share of values that may be left out, and how far from the rest they must be. Without them, the standard
+deviation of normal values is a fifth too small, so this is four true ones."""
 
 
 class Prediction(NamedTuple):
@@ -40,16 +45,26 @@ class Prediction(NamedTuple):
 
 
 def predict_next_value(levels: Sequence[Sequence[float]], assumed_deviation: float) -> Prediction:
-    """The last of `levels` gives the center. All give the variation, each around its own mean. None may be empty."""
-    squares, degrees_of_freedom, mean = 0.0, 0, 0.0
-    for values in levels:
-        mean = math.fsum(values) / len(values)
-        distance = math.dist(values, [mean] * len(values))
+    """The last of `levels` gives the center. All give the variation, each around its own. None may be empty."""
+    squares, degrees_of_freedom = 0.0, 0
+    for level in levels:
+        reference, values = _drop_outliers(level[:REFERENCE_VALUES]), _drop_outliers(level)
+        center = fmean(reference)
+        distance = math.dist(values, [center] * len(values))
         squares += distance * distance
         degrees_of_freedom += len(values) - 1
     weight = ASSUMED_WEIGHT if degrees_of_freedom < MIN_DEGREES_OF_FREEDOM else 0
     variance = (squares + weight * assumed_deviation**2) / (degrees_of_freedom + weight)
-    return Prediction(mean, math.sqrt(variance * (1 + 1 / len(levels[-1]))), degrees_of_freedom)
+    return Prediction(center, math.sqrt(variance * (1 + 1 / len(reference))), degrees_of_freedom)
+
+
+def _drop_outliers(values: Sequence[float]) -> list[float]:
+    middle = median(values)
+    by_distance = sorted(values, key=lambda value: abs(value - middle))
+    # Fewer than three values have no majority.
+    core = by_distance[: max(2, int((1 - MAX_OUTLIER_SHARE) * len(values)))]
+    limit = OUTLIER_DEVIATIONS * math.dist(core, [middle] * len(core)) / math.sqrt(max(1, len(core) - 1))
+    return [value for value in by_distance if abs(value - middle) <= limit]
 
 
 @cache

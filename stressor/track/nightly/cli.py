@@ -55,7 +55,8 @@ class _NotifyingCommand(click.Command):
 @click.option(
     "--pass-while-learning",
     is_flag=True,
-    help="Exit 0 instead of 6 if the history has no earlier run. Failed runs still fail.",
+    help="Exit 0 instead of 6 on the first night, and for times that cannot be told before the cluster's variation is"
+    " known. Failed runs still fail.",
 )
 @html_option
 @click.option("--junit", metavar="FILE", help="Also write a JUnit report.")

@@ -81,7 +81,7 @@ class NightlyResult:
     `history` ends with this run, and `updates` are those of its regressions that are still to be sent.
     `rerun` has no history. `unmeasured` maps each Prometheus metric without a
     value to the reason. `report` is the JSON document of the run, and `options` are those that it got.
-    With `pass_while_learning`, a history without an earlier run is not inconclusive.
+    With `pass_while_learning`, a history is not inconclusive for lacking an earlier run, or the variation of its times.
     `other_phases_command` runs the phases that a refusal does not concern, and `advised_command` has the settings that
     an inconclusive run advises. `store_name` is the database of --store, if given, without its password.
     """
@@ -140,7 +140,7 @@ class NightlyResult:
             regressions = [item for item in history.regressions if item.status is not ChangeStatus.SUSPECT]
             history = replace(history, regressions=regressions)
         history_code = EXIT_CODES[history.verdict]
-        if self.pass_while_learning and self.is_learning:
+        if self.pass_while_learning and not self.problem and (history.is_learning or history.lacks_only_variation):
             history_code = ExitCode.PASS
         codes = (self.run_exit_code, history_code, queries_code)
         return next(code for code in _WORST_FIRST if code in codes)
@@ -262,6 +262,8 @@ def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
     yield from verdict_render.render_reasons(nightly.history, describe_rerun_checks(nightly))
     if nightly.is_learning and not nightly.pass_while_learning:
         yield from format_item("use --pass-while-learning to exit 0 on the first night")
+    if nightly.history.lacks_only_variation and nightly.pass_while_learning:
+        yield from format_item("some times cannot be told yet, which --pass-while-learning lets pass")
     if suggest_next_command(nightly):
         yield from format_next_step(NextStep(suggest_next_command(nightly)))
     if nightly.other_phases_command:

@@ -10,12 +10,13 @@ from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import Verdict
 from stressor.track.history.model import StoredRun
 from stressor.track.history.store import HistoryStore
-from stressor.track.regression.judge import Judge, Judgement, Outcome, PhaseJudgement
+from stressor.track.regression.baseline import Baseline
+from stressor.track.regression.judge import Baselines, Judge, Judgement, Outcome, PhaseJudgement, has_value
 from stressor.track.regression.overrides import DEFAULT_RULES, RuleOverrides
 from stressor.track.regression.render import EXIT_CODES
 from stressor.track.regression.series import MetricKey, PhaseRun, list_phase_runs
 from stressor.track.regression.stored import open_judge, read_runs
-from stressor.track.regression.tracking import add_level, replay_history
+from stressor.track.regression.tracking import replay_history
 from stressor.track.regression.verdict import has_gaps, has_judged_values
 
 
@@ -67,13 +68,11 @@ def compare_runs(
     with open_judge(store, before, rules, may_save=None not in (before.exit_code, after.exit_code)) as judge:
         (night,) = deque(replay_history(judge, [*history, old_phases]), maxlen=1)
         for name, new in new_phases.items():
-            old, baseline = old_phases.get(name), night.baselines.get(name, ())
+            old = old_phases.get(name)
             if old is None or old.phase.invalid_reason:
-                baseline = ()
-            elif baseline[-1][-1] is not old:
-                # A itself stood out from its history, which then gives only the variation.
-                baseline = add_level(baseline, old)
-            phases.append(judge.judge_run(baseline, new))
+                phases.append(judge.judge_run({}, new, None))
+            else:
+                phases.append(judge.judge_run(_end_baselines_at(night.baselines[name], old, new), new, old))
     gaps, notes = [], []
     for name, old in old_phases.items():
         if name not in new_phases:
@@ -93,6 +92,17 @@ def compare_runs(
     return RunComparison(before, after, tuple(phases), pairs, tuple(gaps), tuple(notes))
 
 
+def _end_baselines_at(baselines: Baselines, old: PhaseRun, new: PhaseRun) -> Baselines:
+    ended = {}
+    for key, baseline in baselines.items():
+        if has_value(old, key) and baseline.runs[-1] is not old:
+            # A itself stood out from its history, which then gives only the variation.
+            ended[key] = baseline.add_level(old)
+        elif has_value(old, key) or has_value(new, key):
+            ended[key] = baseline
+    return ended
+
+
 def _pair_measurements(
     judge: Judge, old_phases: dict[str, PhaseRun], results: dict[str, PhaseJudgement]
 ) -> Iterator[MeasurementPair]:
@@ -103,5 +113,5 @@ def _pair_measurements(
         for key in dict.fromkeys(key for run in (old, new) if run for key in run.measurements):
             judgement = deciding.get(key)
             if judgement is None and old and new:
-                judgement = judge.judge_value([[old]], new, key)
+                judgement = judge.judge_key(Baseline().add_level(old) if key in old.values else Baseline(), new, key)
             yield MeasurementPair(name, key, old, new, judgement, key in deciding)

@@ -26,7 +26,7 @@ ProfileReader = Callable[[StoredRun, str, str], StoredProfile]
 class ProfileComparison:
     """`samples` are those of the smaller side. A profile `is_short` if it has far fewer than the earlier ones.
 
-    It `has_less_work` if the way back from it to the previous profile would be a regression.
+    It `has_less_work` if the way back from it to the last of those would be a regression.
     """
 
     samples: int
@@ -58,12 +58,7 @@ class ProfileComparer:
         """Return None if `run` has no profile, or no run of `level` has one."""
         if get_profile(run, component).reason:
             return None
-        earlier: list[PhaseRun] = []
-        for other in reversed(level):
-            if not get_profile(other, component).reason:
-                earlier.insert(0, other)
-            if len(earlier) == BASELINE_PROFILES:
-                break
+        earlier = [other for other in level if not get_profile(other, component).reason][:BASELINE_PROFILES]
         if not earlier:
             return None
         key = " ".join((run.phase.phase, component, *(item.run.run for item in (*earlier, run))))

@@ -1,31 +1,30 @@
 """Judge one run of a phase against its baseline. `compare`, `nightly` and `changepoints` have no other rule."""
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from statistics import fmean
+from statistics import fmean, median
 from typing import NamedTuple
 
 from stressor.base.common.search_results import SearchLimit
+from stressor.base.common.text import format_compact
 from stressor.base.stats.changepoint import WorseDirection
 from stressor.measure.profiling.pprof import shorten_function_name
 from stressor.measure.profiling.shares import GrownFunction, estimate_visible_growth
 from stressor.measure.workloads.base.metric import Evidence, Metric, MetricType
-from stressor.measure.workloads.base.start_metrics import RATIO_NUMERATORS, RUNTIME_CPU
 from stressor.track.history.model import ALLOCATIONS_SUFFIX, NOT_MEASURED, PROMETHEUS_PREFIXES
 from stressor.track.history.search_answers import is_search_answer
+from stressor.track.regression.baseline import BASELINE_RUNS, MEDIAN_RUNS, Baseline
 from stressor.track.regression.bounds import Bounds, compute_bounds
 from stressor.track.regression.functions import MIN_USABLE_SAMPLES, ProfileComparer, get_profile
-from stressor.track.regression.metrics import find_metric, is_deciding
+from stressor.track.regression.metrics import find_metric, find_ratio_parts, is_deciding
 from stressor.track.regression.overrides import RuleOverrides
 from stressor.track.regression.series import MetricKey, PhaseRun, SeriesComparer, list_other_causes
 
-BASELINE_RUNS = 60
 FUNCTIONS_SOURCE = "a CPU profile"
 
-Baseline = tuple[tuple[PhaseRun, ...], ...]
-"""A phase's earlier runs, grouped by level. The last level is the current one, and all show the variation."""
+type Baselines = Mapping[MetricKey, Baseline]
 
 
 class Outcome(StrEnum):
@@ -38,10 +37,12 @@ class Outcome(StrEnum):
 
 
 class Judgement(NamedTuple):
-    """The outcome for one metric, or for the functions of one component. `reason` explains UNKNOWN and SKIPPED.
+    """The outcome for one metric, or for the functions of one component. `reason` explains it.
 
     `within` is the largest change for the worse that would have passed, as a share of its reference. `functions` are
-    those under which CPU time grew, or the allocation of a count that is worse.
+    those under which CPU time grew, or the allocation of a count that is worse. It `is_beyond_bound` if it is worse,
+    or would be if it could not have another cause, and `is_better` if it passes outside the baseline's variation.
+    `series_break` says why the run measured unlike all of its baseline. It was then compared across that break.
     """
 
     key: MetricKey
@@ -53,7 +54,9 @@ class Judgement(NamedTuple):
     within: float | None = None
     baseline_runs: int = 0
     functions: tuple[GrownFunction, ...] = ()
-    has_less_work: bool = False
+    is_beyond_bound: bool = False
+    is_better: bool = False
+    series_break: str = ""
 
     @property
     def is_profile(self) -> bool:
@@ -67,21 +70,8 @@ class Judgement(NamedTuple):
         return self.bounds.usual.is_exceeded(self.value, WorseDirection.EITHER)
 
     @property
-    def is_beyond_bound(self) -> bool:
-        """Whether the value is worse, or would be if it could not have another cause."""
-        if self.outcome is Outcome.UNKNOWN and self.bounds is not None and self.value is not None:
-            return self.bounds.usual.is_exceeded(self.value, self.metric.worse)
-        return self.outcome is Outcome.WORSE
-
-    @property
-    def is_better(self) -> bool:
-        """Whether it passes outside the baseline's variation. A ratio that a faster runtime raised counts too."""
-        if self.bounds is None or self.value is None:
-            return self.has_less_work
-        if self.key.name in RATIO_NUMERATORS:
-            return self.outcome is Outcome.SKIPPED
-        is_steady = not self.bounds.steady.is_exceeded(self.value, WorseDirection.EITHER)
-        return not is_steady and not self.bounds.steady.is_exceeded(self.value, self.metric.worse)
+    def is_missing(self) -> bool:
+        return self.outcome is Outcome.UNKNOWN and self.bounds is None
 
     @property
     def is_too_early(self) -> bool:
@@ -92,20 +82,18 @@ class Judgement(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PhaseJudgement:
-    """`series_break` says why the run measured unlike all of its baseline. It was then compared across that break."""
+    """`series_break` says why the run, or one of its values, has no earlier one that was measured alike.
+
+    `missing_since` has the position of the first run in a row that lacked a value. Its key None is the whole phase.
+    """
 
     run: PhaseRun
     judgements: tuple[Judgement, ...]
     series_break: str = ""
+    missing_since: Mapping[MetricKey | None, int] = frozendict()
 
     def select(self, outcome: Outcome) -> list[Judgement]:
         return [judgement for judgement in self.judgements if judgement.outcome is outcome]
-
-    @property
-    def is_better(self) -> bool:
-        """A run with a value that cannot be told must not start a level, which would make that value usual (I11)."""
-        is_comparable = not self.series_break and not self.select(Outcome.UNKNOWN)
-        return is_comparable and any(judgement.is_better for judgement in self.judgements)
 
     def format_name(self, judgement: Judgement) -> str:
         """Return the name that options, acks and JSON use."""
@@ -124,56 +112,59 @@ class Judge:
     profiles: ProfileComparer
     selected: frozenset[str] = field(default_factory=frozenset)
 
-    def judge_run(self, baseline: Baseline, run: PhaseRun) -> PhaseJudgement:
-        """Judge every deciding value of `run`. An invalid phase has none."""
+    def judge_run(self, baselines: Baselines, run: PhaseRun, previous: PhaseRun | None) -> PhaseJudgement:
+        """Judge every deciding value of `run`. An invalid phase has none. `previous` is the phase's last valid run."""
         if run.phase.invalid_reason:
             return PhaseJudgement(run, ())
-        alike = [[other for other in level if not self.series.describe_break(other, run)] for level in baseline]
-        levels: Sequence[Sequence[PhaseRun]] = [level for level in alike if level]
-        series_break = ""
-        if baseline and not levels:
-            levels, series_break = baseline, self.series.describe_break(baseline[-1][-1], run)
-        judgements = {key: self.judge_value(levels, run, key) for key in self._list_deciding_keys(levels, run)}
+        keys = (*self._list_deciding_keys(baselines, run), *self._list_profile_keys(baselines, run))
+        judgements = {key: self.judge_key(baselines.get(key, Baseline()), run, key) for key in keys}
         for key, judgement in judgements.items():
-            if judgement.outcome in (Outcome.WORSE, Outcome.UNKNOWN) and self._is_runtime_gain(levels, run, judgement):
-                reason = "it rose only because the runtime needed less CPU time"
-                judgements[key] = judgement._replace(outcome=Outcome.SKIPPED, reason=reason)
-        return PhaseJudgement(run, (*judgements.values(), *self._judge_profiles(levels, run)), series_break)
+            lost = previous.measurements.get(key) if previous and key not in baselines and key in run.values else None
+            if lost is not None and lost.value is None and lost.expected != 0:
+                judgements[key] = judgement._replace(outcome=Outcome.UNKNOWN, reason="the earlier run lost its value")
+        breaks = [judgement.series_break for judgement in judgements.values() if judgement.series_break]
+        earlier = (level[-1] for baseline in baselines.values() for level in baseline.levels)
+        if previous and baselines and all(self.series.describe_break(other, run) for other in earlier):
+            breaks.append(self.series.describe_break(previous, run))
+        explained = tuple(explain_ratio(judgement, run, judgements) for judgement in judgements.values())
+        return PhaseJudgement(run, explained, next(iter(breaks), ""))
 
-    def _is_runtime_gain(self, levels: Sequence[Sequence[PhaseRun]], run: PhaseRun, ratio: Judgement) -> bool:
-        """A runtime that becomes faster raises both ratios alike, which is no finding."""
-        if ratio.key.name not in RATIO_NUMERATORS:
-            return False
-        factors = {}
-        for key in run.values:
-            if key.name in (RUNTIME_CPU.name, *RATIO_NUMERATORS) and (
-                bounds := self.judge_value(levels, run, key).bounds
-            ):
-                factors[key.name] = run.values[key] / bounds.level
-        if ratio.key.name not in factors or factors.get(RUNTIME_CPU.name, 1.0) >= 1:
-            return False
-        (other,) = RATIO_NUMERATORS.keys() - {ratio.key.name}
-        return factors[ratio.key.name] < (1 + ratio.metric.type.step) * factors.get(
-            other, 1 / factors[RUNTIME_CPU.name]
-        )
+    def judge_key(self, baseline: Baseline, run: PhaseRun, key: MetricKey) -> Judgement:
+        alike, series_break = baseline.select(lambda other: not self.series.describe_break(other, run)), ""
+        if baseline.levels and not alike.levels:
+            alike, series_break = baseline._replace(latest=()), self.series.describe_break(baseline.runs[-1], run)
+        judge = self._judge_profile if key.source == FUNCTIONS_SOURCE else self._judge_value
+        judgement = judge(alike, run, key)
+        if series_break and judgement.is_missing:
+            # The new series may not have it at all, and then has no reference for it.
+            return judge(Baseline(), run, key)
+        return judgement._replace(series_break=series_break) if series_break else judgement
 
-    def _list_deciding_keys(self, levels: Sequence[Sequence[PhaseRun]], run: PhaseRun) -> list[MetricKey]:
-        previous = levels[-1][-1] if levels else run
-        measured = frozenset(key.name for key in run.values if key in previous.values)
-        names = {key.name for key in run.measurements}
+    def _list_deciding_keys(self, baselines: Baselines, run: PhaseRun) -> list[MetricKey]:
+        measured = frozenset(key.name for key in run.values if key in baselines or not baselines)
+        names = {_remove_condition(key.name) for key in run.measurements}
         # A run that loses evidence must not pass more easily than one that has it (I11). But another host may have
         # measured it, a ramp runs other levels each time, and a ratio lacks only with its parts.
-        lost = [
-            key
-            for key in previous.values
-            if key.name not in names and not key.name.startswith("at ") and key.name not in RATIO_NUMERATORS
-        ]
+        lost = [key for key in baselines if key.source != FUNCTIONS_SOURCE and _remove_condition(key.name) not in names]
+        lost = [key for key in lost if not find_metric(run.phase.kind, key.name).ratio_of]
         requested = self.selected or {*self.rules.worse, *self.rules.precision}
         keys = []
         for key in (*run.measurements, *lost):
             is_requested = bool(requested) and run.format_name(key) in requested
             if is_requested or (not self.selected and is_deciding(run.phase.kind, key.name, measured)):
                 keys.append(key)
+        return keys
+
+    def _list_profile_keys(self, baselines: Baselines, run: PhaseRun) -> list[MetricKey]:
+        components = {profile.component for profile in run.phase.profiles}
+        components |= {key.name for key in baselines if key.source == FUNCTIONS_SOURCE}
+        keys = []
+        # An empty component stands for a reason that concerns every profile of its phase.
+        for component in sorted(components - {""} or components):
+            prefix = f"{run.phase.phase}/{component}/"
+            is_selected = not self.selected or any(name.startswith(prefix) for name in self.selected)
+            if is_selected and not component.endswith(ALLOCATIONS_SUFFIX):
+                keys.append(MetricKey(component, FUNCTIONS_SOURCE))
         return keys
 
     def find_rules(self, run: PhaseRun, key: MetricKey) -> Metric:
@@ -188,84 +179,113 @@ class Judge:
             metric_type = metric.type._replace(precision=max(metric.type.precision, self.rules.defaults.precision))
         return replace(metric, worse=self.rules.worse.get(name, metric.worse), type=metric_type)
 
-    def judge_value(self, levels: Sequence[Sequence[PhaseRun]], run: PhaseRun, key: MetricKey) -> Judgement:
+    def _judge_value(self, baseline: Baseline, run: PhaseRun, key: MetricKey) -> Judgement:
         metric, value = self.find_rules(run, key), run.values.get(key)
-        all_values = [[old for other in level if (old := other.values.get(key)) is not None] for level in levels]
-        values = [level for level in all_values if level]
-        if value is None or not values:
-            return Judgement(key, metric, *_explain_missing_value(levels, run, key, metric, bool(values)), value)
-        bounds, outcome, reason = compute_bounds(values, metric, self.rules.defaults.max_p), Outcome.NOT_WORSE, ""
-        if bounds.usual.is_exceeded(value, metric.worse):
-            reason = _find_other_cause(levels[-1][-1], run, key, bounds.level, bool(metric.type.precision))
-            outcome = Outcome.UNKNOWN if reason else Outcome.WORSE
-        elif bounds.passing.is_exceeded(value, metric.worse):
+        if value is None or not baseline.levels:
+            return Judgement(key, metric, *_explain_missing_value(run, key, metric, bool(baseline.levels)), value)
+        levels: list[tuple[float, ...]] = []
+        for level in reversed(baseline.levels):
+            if sum(map(len, levels)) < BASELINE_RUNS:
+                levels.insert(0, tuple([other.values[key] for other in level]))
+        bounds, outcome, reason = (
+            compute_bounds(tuple(levels), metric, self.rules.defaults.max_p),
+            Outcome.NOT_WORSE,
+            "",
+        )
+        passing, is_beyond_bound = bounds.passing, bounds.usual.is_exceeded(value, metric.worse)
+        # A run that is as good as the reference ends a loss at once, although the median shows it for longer.
+        if not is_beyond_bound and len(baseline.latest) + 1 == MEDIAN_RUNS and bounds.is_step_worse(value, metric):
+            middle = median([value, *(other.values[key] for other in baseline.latest)])
+            if is_beyond_bound := bounds.lasting.is_exceeded(middle, metric.worse):
+                passing = bounds.lasting
+                reason = f"for the median of the latest {MEDIAN_RUNS} runs, which is {format_compact(middle)}"
+        if is_beyond_bound:
+            cause = _find_other_cause(baseline.runs[-1], run, key, bounds.level, bool(metric.type.precision))
+            outcome, reason = (Outcome.UNKNOWN, cause) if cause else (Outcome.WORSE, reason)
+        elif passing.is_exceeded(value, metric.worse):
             outcome, reason = Outcome.UNKNOWN, "this cluster's variation is not known yet"
-        if metric.grows_with_pods and (other_size := _describe_other_fill_size(levels, run, key, bounds)):
+        if metric.grows_with_pods and (other_size := _describe_other_fill_size(baseline.runs, run, key, bounds)):
             outcome, reason = Outcome.UNKNOWN, other_size
         functions: tuple[GrownFunction, ...] = ()
         if outcome is Outcome.WORSE and metric.profiled:
-            comparison = self.profiles.compare(levels[-1], run, metric.profiled + ALLOCATIONS_SUFFIX)
+            comparison = self.profiles.compare(baseline.runs, run, metric.profiled + ALLOCATIONS_SUFFIX)
             functions = comparison.functions if comparison else ()
-        limit = bounds.passing.low if metric.worse is WorseDirection.LOWER else bounds.passing.high
+        limit = passing.low if metric.worse is WorseDirection.LOWER else passing.high
         within = abs(limit / bounds.reference - 1) if bounds.reference else None
-        return Judgement(key, metric, outcome, reason, value, bounds, within, sum(map(len, values)), functions)
+        is_better = not metric.ratio_of and bounds.is_better(value, metric)
+        runs = sum(map(len, levels))
+        return Judgement(
+            key, metric, outcome, reason, value, bounds, within, runs, functions, is_beyond_bound, is_better
+        )
 
-    def _judge_profiles(self, levels: Sequence[Sequence[PhaseRun]], run: PhaseRun) -> Iterator[Judgement]:
-        level = levels[-1] if levels else ()
-        previous = level[-1] if level else run
-        components = {profile.component for item in (previous, run) for profile in item.phase.profiles}
-        # An empty component stands for a reason that concerns every profile of its phase.
-        for component in sorted(components - {""} or components):
-            prefix = f"{run.phase.phase}/{component}/"
-            is_selected = not self.selected or any(name.startswith(prefix) for name in self.selected)
-            if is_selected and not component.endswith(ALLOCATIONS_SUFFIX):
-                yield self._judge_profile(level, run, component)
-
-    def _judge_profile(self, level: Sequence[PhaseRun], run: PhaseRun, component: str) -> Judgement:
-        title = f"functions of {component}" if component else "functions"
-        key = MetricKey(component, FUNCTIONS_SOURCE)
-        metric = Metric(component, WorseDirection.EITHER, MetricType(Evidence.SHARE, 0.0), title)
-        comparison = self.profiles.compare(level, run, component)
-        if comparison is not None and comparison.functions:
-            return Judgement(key, metric, Outcome.WORSE, functions=comparison.functions)
-        if comparison is not None and not comparison.is_short and comparison.samples >= MIN_USABLE_SAMPLES:
-            within = estimate_visible_growth(comparison.samples)
-            return Judgement(key, metric, Outcome.NOT_WORSE, within=within, has_less_work=comparison.has_less_work)
-        reason = get_profile(run, component).reason
-        has_lost_evidence = bool(reason and level) and not get_profile(level[-1], component).reason
-        if comparison is not None:
-            has_lost_evidence = comparison.is_short
-            reason = f"a profile has only {comparison.samples} samples"
-        outcome = Outcome.UNKNOWN if has_lost_evidence else Outcome.SKIPPED
-        return Judgement(key, metric, outcome, reason or "no earlier run has a profile")
+    def _judge_profile(self, baseline: Baseline, run: PhaseRun, key: MetricKey) -> Judgement:
+        title = f"functions of {key.name}" if key.name else "functions"
+        metric = Metric(key.name, WorseDirection.EITHER, MetricType(Evidence.SHARE, 0.0), title)
+        comparison = self.profiles.compare(baseline.runs, run, key.name)
+        if comparison is None:
+            reason = get_profile(run, key.name).reason or "no earlier run has a profile"
+            return Judgement(key, metric, Outcome.UNKNOWN if baseline.levels else Outcome.SKIPPED, reason)
+        if comparison.functions:
+            return Judgement(key, metric, Outcome.WORSE, functions=comparison.functions, is_beyond_bound=True)
+        if comparison.is_short or comparison.samples < MIN_USABLE_SAMPLES:
+            outcome = Outcome.UNKNOWN if comparison.is_short else Outcome.SKIPPED
+            return Judgement(key, metric, outcome, f"a profile has only {comparison.samples} samples")
+        within = estimate_visible_growth(comparison.samples)
+        return Judgement(key, metric, Outcome.NOT_WORSE, within=within, is_better=comparison.has_less_work)
 
 
-def _explain_missing_value(
-    levels: Sequence[Sequence[PhaseRun]], run: PhaseRun, key: MetricKey, metric: Metric, has_baseline: bool
-) -> tuple[Outcome, str]:
-    """A value that was planned and lost cannot be told (I4). One that could not be planned is outside the scope."""
+def has_value(run: PhaseRun, key: MetricKey) -> bool:
+    return not get_profile(run, key.name).reason if key.source == FUNCTIONS_SOURCE else key in run.values
+
+
+def explain_ratio(ratio: Judgement, run: PhaseRun, others: Mapping[MetricKey, Judgement]) -> Judgement:
+    """A divisor that becomes smaller raises all of its ratios alike, which is no finding.
+
+    A ratio is better when one of its parts is, so that it starts a new level with that part.
+    """
+    if not ratio.metric.ratio_of or ratio.bounds is None or ratio.value is None:
+        return ratio
+    parts = find_ratio_parts(run.phase.kind, tuple(key.name for key in run.values))
+    factors = {}
+    for key, item in others.items():
+        if item.value and item.bounds and item.bounds.level:
+            factors[key.name] = item.value / item.bounds.level
+    numerator, divisor = parts[ratio.key.name]
+    if ratio.outcome is Outcome.NOT_WORSE:
+        is_better = any(item.is_better for key, item in others.items() if key.name in (numerator, divisor))
+        return ratio._replace(is_better=is_better)
+    if factors.get(divisor, 1.0) >= 1:
+        return ratio
+    other_factors = [factors[name] for name in parts if name != ratio.key.name and name in factors]
+    expected = min(other_factors, default=1 / factors[divisor])
+    if ratio.value / ratio.bounds.level >= (1 + ratio.metric.type.step) * expected:
+        return ratio
+    reason = f"it rose only because the {ratio.metric.ratio_of[1].title} fell"
+    return ratio._replace(outcome=Outcome.SKIPPED, reason=reason, is_beyond_bound=False, is_better=True)
+
+
+def _remove_condition(name: str) -> str:
+    return name.partition(": ")[2] if name.startswith("at ") else name
+
+
+def _explain_missing_value(run: PhaseRun, key: MetricKey, metric: Metric, has_baseline: bool) -> tuple[Outcome, str]:
+    """What the baseline has, or the run planned, cannot be told without a value (I4). The rest is outside the scope."""
     measurement = run.measurements.get(key)
     if key in run.values:
-        previous = levels[-1][-1].measurements.get(key) if levels else None
-        if previous is not None and previous.expected != 0:
-            return Outcome.UNKNOWN, "the earlier run lost its value"
         return Outcome.SKIPPED, "no earlier run has a value"
-    if measurement is None and metric.type.evidence is Evidence.COUNT:
-        return Outcome.SKIPPED, "the run did not count it"
     if measurement is not None and measurement.expected == 0:
-        return Outcome.SKIPPED, f"the run could not plan it; see `stressor report {shlex.quote(run.run.run)}`"
+        outcome = Outcome.UNKNOWN if has_baseline else Outcome.SKIPPED
+        return outcome, f"the run could not plan it; see `stressor report {shlex.quote(run.run.run)}`"
     # Only a count says whether it was planned. Any other value that no run has may not exist on this cluster.
-    if has_baseline or metric.type.evidence is Evidence.COUNT:
+    if has_baseline or (measurement is not None and metric.type.evidence is Evidence.COUNT):
         return Outcome.UNKNOWN, NOT_MEASURED
     return Outcome.SKIPPED, "no run has a value"
 
 
-def _describe_other_fill_size(
-    levels: Sequence[Sequence[PhaseRun]], run: PhaseRun, key: MetricKey, bounds: Bounds
-) -> str:
+def _describe_other_fill_size(level: Sequence[PhaseRun], run: PhaseRun, key: MetricKey, bounds: Bounds) -> str:
     """A node that falls behind starts fewer pods. Return how many, if that could change the outcome either way."""
     pods = run.measurements[key].n
-    earlier = [count for other in levels[-1] if key in other.values and (count := other.measurements[key].n)]
+    earlier = [count for other in level if (count := other.measurements[key].n)]
     if not pods or not earlier:
         return ""
     value, usual_pods = run.values[key], fmean(earlier)

@@ -1,6 +1,6 @@
 """Find the metric of a stored measurement: its workload's declaration, or else what its name says."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import lru_cache
 
@@ -37,3 +37,16 @@ def is_deciding(kind: str, name: str, measured: Collection[str] = ()) -> bool:
     if metric.replaced_by is not None and any(map(metric.replaced_by.is_deciding, measured)):
         return False
     return metric.decides
+
+
+@lru_cache(maxsize=256)
+def find_ratio_parts(kind: str, names: tuple[str, ...]) -> Mapping[str, tuple[str, str]]:
+    """Return the ratios that these measurements give, each with the names of its numerator and its divisor."""
+    ratios = {}
+    workload = WORKLOADS_BY_KIND.get(kind)
+    for metric in workload.tracking.metrics if workload else ():
+        if metric.ratio_of is not None:
+            numerators, divisors = (list(filter(part.is_deciding, names)) for part in metric.ratio_of)
+            if len(numerators) == len(divisors) == 1:
+                ratios[metric.name] = (numerators[0], divisors[0])
+    return ratios

@@ -17,7 +17,6 @@ from stressor.base.common.units import format_amount, format_number
 from stressor.base.objective.render import format_objective
 from stressor.measure.registry import WORKLOADS_BY_KIND
 from stressor.measure.workloads.base.metric import CEILING_LATENCY
-from stressor.measure.workloads.base.start_metrics import RATIO_NUMERATORS, RUNTIME_CPU
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot, ConfigTopic
 from stressor.safety.cluster.node_hardware import NodeHardware, parse_hardware
 from stressor.track.history.model import (
@@ -28,6 +27,7 @@ from stressor.track.history.model import (
     StoredPhase,
     StoredRun,
 )
+from stressor.track.regression.metrics import find_ratio_parts
 
 CEILING_TOLERANCE = 0.1
 """A ceiling that is a share of spare memory or of etcd's free quota is never the same twice."""
@@ -93,7 +93,7 @@ def list_phase_runs(runs: Sequence[StoredRun]) -> list[dict[str, PhaseRun]]:
                 is_per_host = (phase.phase, name, stored.source_pattern) in per_host
                 source = stored.measurement.source if is_per_host else stored.source_pattern
                 measurements[MetricKey(name, source)] = stored.measurement
-            for derived in _derive_measurements(measurements, setup.search):
+            for derived in _derive_measurements(phase.kind, measurements, setup.search):
                 measurements[MetricKey(derived.name, derived.source)] = derived
             values = {key: item.value for key, item in measurements.items() if item.value is not None}
             valid = {} if phase.invalid_reason else values
@@ -102,12 +102,14 @@ def list_phase_runs(runs: Sequence[StoredRun]) -> list[dict[str, PhaseRun]]:
     return phase_runs
 
 
-def _derive_measurements(stored: Mapping[MetricKey, Measurement], search: SearchConditions | None) -> list[Measurement]:
+def _derive_measurements(
+    kind: str, stored: Mapping[MetricKey, Measurement], search: SearchConditions | None
+) -> list[Measurement]:
     values = {key.name: measurement.value for key, measurement in stored.items()}
     derived = []
-    for name, numerator in RATIO_NUMERATORS.items():
-        if (value := values.get(numerator)) and (runtime_cpu_s := values.get(RUNTIME_CPU.name)):
-            derived.append(Measurement(name, value / runtime_cpu_s, "two measurements of the fill"))
+    for name, (numerator, divisor) in find_ratio_parts(kind, tuple(values)).items():
+        if (value := values[numerator]) and (cpu_s := values[divisor]):
+            derived.append(Measurement(name, value / cpu_s, "two measurements of the phase"))
     if search is not None and search.ended_by is SearchLimit.CEILING and search.p50_s is not None:
         derived.append(Measurement(CEILING_LATENCY.name, search.p50_s, "the latency probe"))
     return derived

@@ -7,14 +7,14 @@ from statistics import median
 
 from stressor.base.errors import ConfigError, HistoryError
 from stressor.base.stats.changepoint import ChangePoint, ChangeStatus, DataPoint, WorseDirection, detect_changes
-from stressor.measure.workloads.base.start_metrics import RATIO_NUMERATORS
 from stressor.safety.cluster.config_snapshot import ConfigSnapshot
 from stressor.track.history.model import StoredProfile, StoredRun
 from stressor.track.history.run_diff import RunDiff, diff_runs
 from stressor.track.history.store import HistoryStore
 from stressor.track.regression.ack_matching import Ack
+from stressor.track.regression.baseline import BASELINE_RUNS
 from stressor.track.regression.functions import ProfileComparer, dump_comparisons, parse_comparisons
-from stressor.track.regression.judge import BASELINE_RUNS, Judge
+from stressor.track.regression.judge import Judge
 from stressor.track.regression.metrics import is_deciding
 from stressor.track.regression.model import MetricSeries
 from stressor.track.regression.overrides import RuleOverrides
@@ -141,8 +141,11 @@ def _find_lasting_changes(
     They are smaller than their bound, or show the first bad run of a regression that noise hid for some nights.
     """
     changes: dict[str, list[ChangePoint]] = {}
+    judgements = [item for phase in verdict.phases for item in phase.judgements]
+    judgements += [item for regression in verdict.regressions for item in regression.metrics.values()]
+    ratios = {item.key.name for item in judgements if item.metric.ratio_of}
     for name, metric in series.items():
-        if metric.family in RATIO_NUMERATORS:
+        if metric.family in ratios:
             continue
         points = [DataPoint(index, value if index >= first else None) for index, value in enumerate(metric.values)]
         level = median([abs(point.value) for point in points if point.value is not None] or [0.0])

@@ -5,12 +5,13 @@ from dataclasses import dataclass, field, replace
 
 from stressor.base.model.outcomes import Verdict
 from stressor.base.stats.changepoint import ChangePoint, ChangeStatus
+from stressor.measure.workloads.base.metric import Evidence
 from stressor.track.history.model import StoredRun
 from stressor.track.history.run_diff import RunDiff
 from stressor.track.regression.ack_matching import Ack, UnmatchedAck, explain_mismatch, find_acknowledged
 from stressor.track.regression.judge import Outcome, PhaseJudgement
 from stressor.track.regression.model import MetricSeries
-from stressor.track.regression.tracking import Night, Regression
+from stressor.track.regression.tracking import Night, Regression, group_regressions
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +54,13 @@ class HistoryVerdict:
         return all(judgement.is_too_early for judgement in unknown)
 
     @property
+    def lacks_only_variation(self) -> bool:
+        """Whether all would pass but times, which are not worse than the assumed variation allows."""
+        unknown = {item.metric.type.evidence for phase in self.phases for item in phase.select(Outcome.UNKNOWN)}
+        has_regressions = self.list_regressions(ChangeStatus.CONFIRMED, ChangeStatus.SUSPECT)
+        return self.is_too_early and not has_regressions and unknown <= {Evidence.TIME, Evidence.SHARE}
+
+    @property
     def is_learning(self) -> bool:
         """Whether the run was measured, and lacks only an earlier run to be judged against."""
         has_values = any(judgement.value is not None for phase in self.phases for judgement in phase.judgements)
@@ -80,9 +88,22 @@ def conclude_night(
     runs: Sequence[StoredRun], previous: Night | None, night: Night, acks: Sequence[Ack]
 ) -> HistoryVerdict:
     """`runs` end with that of `night`. Acks expire by a run's start time."""
-    regressions, unmatched = _match_acks(runs, night, acks)
-    verdict = HistoryVerdict(runs, night.phases, regressions, (), night.outliers, unmatched)
-    statuses = {(item.phase, item.first_after): item.status for item in previous.regressions} if previous else {}
+    regressions, outliers = group_regressions(night.regressions), group_regressions(night.outliers)
+    phases, unmatched = night.phases, []
+    run_names = [run.run for run in runs] if acks else []
+    # The ack that expires last wins.
+    for ack in sorted(acks, key=lambda ack: ack.until_s):
+        covered = _find_covered(ack, run_names, regressions, outliers)
+        regressions = [replace(item, ack=ack) if item in covered else item for item in regressions]
+        covers_missing = any(_accept_missing(ack, run_names, phase) is not phase for phase in night.phases)
+        if runs[-1].started_unix_s < ack.until_s:
+            phases = tuple(filter(None, (_accept_missing(ack, run_names, phase) for phase in phases)))
+        if not covered and not covers_missing:
+            has_phase = ack.metric.partition("/")[0] in _iter_phase_names(runs)
+            unmatched.append(explain_mismatch(ack, run_names, has_metric=has_phase))
+    verdict = HistoryVerdict(runs, phases, regressions, (), outliers, unmatched)
+    earlier = group_regressions(previous.regressions) if previous else ()
+    statuses = {(item.phase, item.first_after): item.status for item in earlier}
     updates = []
     for regression in regressions:
         has_just_expired = regression.ack is not None and runs[-2].started_unix_s < regression.ack.until_s
@@ -92,25 +113,35 @@ def conclude_night(
     return replace(verdict, updates=updates)
 
 
-def _match_acks(
-    runs: Sequence[StoredRun], night: Night, acks: Sequence[Ack]
-) -> tuple[list[Regression], list[UnmatchedAck]]:
-    """An ack names a phase, or any metric of it. The ack that expires last wins."""
-    matched, unmatched = list(night.regressions), []
-    run_names = [run.run for run in runs] if acks else []
-    for ack in sorted(acks, key=lambda ack: ack.until_s):
-        phase = ack.metric.partition("/")[0]
-        candidates = []
-        # A suspect that has cleared counts too, so that its ack cannot pass on to a regression of the next nights.
-        for item in (*matched, *night.outliers):
-            if item.phase == phase and (ack.metric in (phase, *item.metrics) or item.first.run.run == ack.run):
-                candidates.append(item)
-        regression = find_acknowledged(ack, run_names, candidates)
-        if regression is None or regression in night.outliers:
-            unmatched.append(explain_mismatch(ack, run_names, has_metric=phase in _iter_phase_names(runs)))
-        else:
-            matched = [replace(item, ack=ack) if item is regression else item for item in matched]
-    return matched, unmatched
+def _find_covered(
+    ack: Ack, run_names: Sequence[str], regressions: Sequence[Regression], outliers: Sequence[Regression]
+) -> list[Regression]:
+    """An ack covers what got worse in its phase with its run, and the nearest regression of its own metric."""
+    phase = ack.metric.partition("/")[0]
+    # A suspect that has cleared counts too, so that its ack cannot pass on to a regression of the next nights.
+    in_phase = [item for item in (*regressions, *outliers) if item.phase == phase]
+    named = [item for item in in_phase if ack.metric in (phase, *item.metrics)]
+    of_run = [item for item in in_phase if item.first.run.run == ack.run]
+    nearest = [find_acknowledged(ack, run_names, candidates) for candidates in (named, of_run)]
+    return [item for item in regressions if item in nearest]
+
+
+def _accept_missing(ack: Ack, run_names: Sequence[str], phase: PhaseJudgement) -> PhaseJudgement | None:
+    """Skip what the ack names, if no run has had it since the ack's. Return None if that is the whole phase."""
+    if not phase.missing_since or ack.run not in run_names:
+        return phase
+    name = phase.run.phase.phase
+    missing = {key for key, position in phase.missing_since.items() if position <= run_names.index(ack.run)}
+    if None in missing and ack.metric == name:
+        return None
+    accepted = [
+        item for item in phase.judgements if item.key in missing and ack.metric in (name, phase.format_name(item))
+    ]
+    judgements = tuple(
+        item._replace(outcome=Outcome.SKIPPED, reason=f"acknowledged: {ack.reason}") if item in accepted else item
+        for item in phase.judgements
+    )
+    return replace(phase, judgements=judgements) if accepted else phase
 
 
 def _iter_phase_names(runs: Sequence[StoredRun]) -> Iterator[str]:

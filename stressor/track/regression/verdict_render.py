@@ -69,7 +69,8 @@ def format_bound(judgement: Judgement) -> str:
 def describe_worse(run: PhaseRun, name: str, judgement: Judgement) -> Iterator[str]:
     """Yield a line for the value, and one for each function that grew."""
     if judgement.bounds is not None:
-        yield f"{name} {format_change(run, judgement)}; its bound is {format_bound(judgement)}"
+        bound = f"{format_bound(judgement)} {judgement.reason if judgement.outcome is Outcome.WORSE else ''}".strip()
+        yield f"{name} {format_change(run, judgement)}; its bound is {bound}"
     total = f"the CPU time of {judgement.key.name}" if judgement.is_profile else f"the {judgement.metric.title}"
     for grown in judgement.functions:
         caller = f", called by {shorten_function_name(grown.caller)}" if grown.caller else ""
@@ -182,6 +183,13 @@ def list_rows(verdict: HistoryVerdict) -> Iterator[Row]:
     """Yield all that stands between the regressions and the verdict."""
     yield from (("CHANGED", text) for text in describe_lasting_changes(verdict))
     yield from list_scope_rows(verdict.phases)
+    for phase in verdict.phases:
+        unknown = {None, *(judgement.key for judgement in phase.select(Outcome.UNKNOWN))}
+        since = [position for key, position in phase.missing_since.items() if key in unknown]
+        # One night may lose a value by accident. What stays missing may have been given up.
+        if since and min(since) < phase.run.position:
+            text = f"{phase.run.phase.phase}, in part or whole, since run {verdict.runs[max(since)].run}"
+            yield "MISSING", f"{text}: measure it again, or acknowledge the phase with that run"
     phases = [phase.run.phase.phase for phase in verdict.phases]
     for entry in verdict.unmatched_acks:
         yield "UNMATCHED", render.describe_unmatched_ack(entry, (*phases, *verdict.series))

@@ -137,10 +137,17 @@ def test_no_night_passes_in_which_a_function_grows_again(store):
     assert summarize(run_nights(store, HEALTHY + [BAD, OLD, OLD] * 3, first=20)) == [(6, "suspected"), (0,), (0,)]
 
 
-def test_a_metric_that_joins_later_sends_no_second_message(store):
+def test_a_metric_that_gets_worse_later_is_a_regression_of_its_own(store):
     factors = {14: {START_TIME: None}} | {day: {START_TIME: 1.5} for day in (15, 16, 17, 18)}
     results = run_nights(store, HEALTHY + [BAD] * 3 + [OLD] * 4, factors, first=15)
-    assert summarize(results) == [(8, "confirmed"), (8,), (8,), (8,), (8,), (0, "resolved")]
+    assert summarize(results) == [
+        (8, "confirmed", "suspected"),
+        (8, "confirmed"),
+        (8,),
+        (8, "resolved"),
+        (8,),
+        (0, "resolved"),
+    ]
 
 
 @pytest.mark.parametrize(

@@ -79,7 +79,7 @@ def test_unmeasured_metric_does_not_pass_in_junit() -> None:
     cases = {case.get("name"): [(item.tag, item.get("message")) for item in case] for case in suite}
     assert cases == {
         "run": [],
-        CPU: [("failure", "0.2497 -> 0.324 (+30%) since 2026-10-19T14:13:20Z, confirmed")],
+        CPU: [("failure", "0.2501 -> 0.324 (+30%) since 2026-10-19T14:13:20Z, confirmed")],
         READY: [("failure", "2 -> 3 (+50%) since 2026-10-19T14:13:20Z, confirmed")],
         "density/fsync_p99_s": [("system-out", None)],
         "density/gone_iops": [("error", "not measured")],

@@ -1,5 +1,7 @@
 """What joins a baseline, and what must not: a loss may never become the level that passes it."""
 
+from dataclasses import replace
+
 import pytest
 
 from stressor.base.common.results import Measurement
@@ -9,6 +11,7 @@ from stressor.track.regression.overrides import DEFAULT_RULES
 from stressor.track.regression.stored import judge_history
 from tests.support.simulated_nights import (
     ALLOCATION,
+    API_LATENCY,
     START_TIME,
     build_night,
     replay_nights,
@@ -35,7 +38,10 @@ QUIET = 0.13
 def list_noisy_codes(noise_scale, nights, first, factors):
     values = list(simulate_values(7000, nights, noise_scale))
     values[first:] = [scale_values(night, factors) for night in values[first:]]
-    return [result.exit_code for result in replay_nights(values)]
+    return [
+        replace(result, pass_while_learning=not result.history.is_too_early).exit_code
+        for result in replay_nights(values)
+    ]
 
 
 @pytest.mark.parametrize("factor", [1.4, 1.8])
@@ -112,3 +118,54 @@ def test_another_number_of_pods_decides_no_count(before, after, exit_code):
 def test_a_machine_that_slows_in_the_first_nights_is_shown_against_the_first():
     text = render_last_night([scale_night({API_CPU: factor}) for factor in (1.0, 1.3, 1.5, 1.6)])
     assert f"{API_CPU} 0.009 -> 0.0144 (+60%), and its bound is 25 %" in text
+
+
+@pytest.mark.parametrize("noise_scale", [QUIET, 1.0])
+@pytest.mark.parametrize("name", [START_TIME, API_CPU, ALLOCATION])
+def test_a_creep_is_confirmed_before_it_has_doubled(name, noise_scale):
+    values = list(simulate_values(7001, 36, noise_scale))
+    assert 8 not in [result.exit_code for result in replay_nights(values)]
+    creeping = [scale_values(night, {name: 1.03 ** max(0, day - 12)}) for day, night in enumerate(values)]
+    assert replay_nights(creeping)[-1].exit_code == 8
+
+
+def test_the_median_must_stay_within_a_fixed_step_however_noisy_the_nights_are():
+    noisy = [build_night(0, {START_TIME: value}) for value in (1.0, 3.0, 1.7) * 10]
+    assert list_exit_codes(noisy + [build_night(0, {START_TIME: 3.5})] * 9)[-9:] == [0] * 9
+    assert list_exit_codes(noisy + [build_night(0, {START_TIME: 4.5})] * 5)[-5:] == [0, 0, 6, 8, 8]
+
+
+@pytest.mark.parametrize("slow_night", range(10))
+def test_one_slow_early_night_widens_no_bound(slow_night):
+    values = list(simulate_values(7002, 16, QUIET))
+    values[slow_night] = scale_values(values[slow_night], {API_LATENCY: 1.6})
+    assert [result.exit_code for result in replay_nights(values)][11:] == [0] * 5
+    values[14:] = [scale_values(night, {API_LATENCY: 1.3}) for night in values[14:]]
+    assert [result.exit_code for result in replay_nights(values)][14:] == [6, 8]
+
+
+def test_outliers_of_two_metrics_confirm_nothing():
+    nights = [HEALTHY] * 12 + [scale_night({MEMORY: 2}), scale_night({START_TIME: 2}), HEALTHY]
+    assert list_exit_codes(nights)[12:] == [6, 6, 0]
+
+
+@pytest.mark.parametrize("metric", ["pod-fill", MEMORY])
+def test_an_ack_covers_only_what_was_worse_on_its_run(metric):
+    nights = [HEALTHY] * 12 + [scale_night({MEMORY: 2})] + [scale_night({MEMORY: 2, START_TIME: 1.2})] * 2
+    acks = [Ack(metric, "r12", "a larger cache", 1e12)]
+    assert list_exit_codes(nights, acks)[12:] == [0, 6, 8]
+    assert list_exit_codes(nights, [*acks, Ack(START_TIME, "r12", "it fills at the start", 1e12)])[-1] == 0
+
+
+def test_a_rollback_of_a_regression_with_a_gain_is_no_further_regression():
+    nights = [HEALTHY] * 12 + [scale_night({ALLOCATION: 2, "pod-work/kubelet_api_requests_per_start_count": 0.5})] * 8
+    assert list_exit_codes(nights + [HEALTHY] * 4)[-4:] == [8, 0, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("factors", "exit_code"), [({API_LATENCY: 1.5}, 0), ({ALLOCATION: 1.5}, 6), ({MEMORY: 1.6}, 6)]
+)
+def test_pass_while_learning_covers_only_times_that_cannot_be_told(factors, exit_code):
+    first, second = simulate_values(0, 2, 0.0)
+    result = replay_nights([first, scale_values(second, factors)])[-1]
+    assert (result.exit_code, replace(result, pass_while_learning=False).exit_code) == (exit_code, 6)

@@ -156,7 +156,8 @@ def test_client_medians_do_not_decide_if_both_runs_have_a_probe_median():
     probe, client = "api/at 30 requests/s: probe_write_p50_s", "api/client_list_p50_s"
     before = build_night(0, {probe: 0.01, client: 0.01})
     assert list_worse(compare_nights(before, build_night(0, {probe: 0.01, client: 0.1}))) == []
-    assert list_worse(compare_nights(before, build_night(0, {client: 0.1}))) == [client]
+    assert compare_nights(before, build_night(0, {client: 0.01})).verdict is Verdict.UNKNOWN
+    assert list_worse(compare_nights(*(build_night(0, {client: value}) for value in (0.01, 0.1)))) == [client]
 
 
 def build_disk_run(value, host="node1", **interval):

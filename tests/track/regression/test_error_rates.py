@@ -7,10 +7,13 @@ import pytest
 
 from scripts.pages.regression import SIMULATED_CASES
 from stressor.base.errors import ExitCode
+from stressor.base.stats.changepoint import ChangeStatus
 from tests.support.simulated_nights import (
     ALLOCATION,
+    API_LATENCY,
     START_RATE,
     START_TIME,
+    VARIATIONS,
     replay_nights,
     scale_values,
     simulate_values,
@@ -24,6 +27,32 @@ FAULTS = {
     "starts_50": {START_TIME: 1.5, START_RATE: 1 / 1.5},
     "allocation_40": {ALLOCATION: 1.4},
 }
+CREEP, NIGHTS_TO_DOUBLE = 1.03, 23
+SLOW_NIGHT = {name: 0.5 if name == START_RATE else 2.0 for name in VARIATIONS if name.endswith("_s")}
+
+
+def is_confirmed(before, faulty):
+    """Return whether one of the faulty nights exits 8 for a regression that began with them."""
+    for result in replay_nights(before + faulty)[len(before) :]:
+        confirmed = result.history.list_regressions(ChangeStatus.CONFIRMED)
+        if result.exit_code == ExitCode.REGRESSION and any(item.first_after >= len(before) for item in confirmed):
+            return True
+    return False
+
+
+def count_slow_faults(seed, noise_scale, first):
+    """Yield each fault that takes more than two nights to show, if it is confirmed in time."""
+    healthy = list(simulate_values(seed, first + NIGHTS_TO_DOUBLE, noise_scale))
+    before, later = healthy[:first], healthy[first:]
+    creep = [{START_TIME: CREEP**day, START_RATE: CREEP**-day} for day in range(1, NIGHTS_TO_DOUBLE + 1)]
+    if is_confirmed(before, list(map(scale_values, later, creep, strict=True))):
+        yield "creep"
+    doubled = [scale_values(values, {API_LATENCY: 2.0}) for values in later[:5]]
+    if is_confirmed(before, doubled):
+        yield "latency_100"
+    before[seed % LEARNING_NIGHTS] = scale_values(before[seed % LEARNING_NIGHTS], SLOW_NIGHT)
+    if is_confirmed(before, doubled):
+        yield "latency_100_after_slow_night"
 
 
 def count_outcomes(seeds, nights, noise_scale):
@@ -39,15 +68,15 @@ def count_outcomes(seeds, nights, noise_scale):
         first = QUIET_NIGHTS + seed * 7 % (nights - QUIET_NIGHTS - 1)
         for fault, factors in FAULTS.items():
             faulty = [scale_values(values, factors) for values in healthy[first : first + 2]]
-            last = replay_nights(healthy[:first] + faulty)[-1]
-            starts = [regression.first_after for regression in last.history.regressions]
-            counts[fault] += last.exit_code == ExitCode.REGRESSION and first in starts
+            counts[fault] += is_confirmed(healthy[:first], faulty)
+        counts.update(count_slow_faults(seed, noise_scale, first))
     return counts
 
 
 def test_quiet_nights_pass_and_every_fault_is_confirmed():
     counts = count_outcomes(range(2), 16, NOISE_SCALES["quiet"])
-    assert counts == Counter(clusters=2, later_nights=12, passed_nights=12, **dict.fromkeys(FAULTS, 2))
+    slow_faults = ("creep", "latency_100", "latency_100_after_slow_night")
+    assert counts == Counter(clusters=2, later_nights=12, passed_nights=12, **dict.fromkeys((*FAULTS, *slow_faults), 2))
 
 
 @pytest.mark.slow

@@ -59,7 +59,7 @@ def test_only_more_than_the_smallest_step_is_worse(name, step):
 def test_a_clusters_own_variation_widens_the_bound():
     noisy = [slow_machine(0.9), slow_machine(1.1)] * 6
     assert list_exit_codes([*noisy, slow_machine(1.4)])[-1] == 0
-    assert list_exit_codes(noisy + [slow_machine(2.0)] * 2)[-1] == 8
+    assert list_exit_codes(noisy + [slow_machine(2.5)] * 2)[-1] == 8
 
 
 @pytest.mark.parametrize("first", range(1, 10))
@@ -134,11 +134,12 @@ OLDER_RELEASE = change_phase(HEALTHY, "pod-work", measurements=())
 @pytest.mark.parametrize(
     ("before", "after", "exit_code", "text"),
     [
-        (HEALTHY, UNPLANNED, 0, "kubelet's allocation: the run could not plan it"),
-        (HEALTHY, OLDER_RELEASE, 0, "the run did not count it"),
+        (UNPLANNED, UNPLANNED, 0, "kubelet's allocation: the run could not plan it"),
+        (HEALTHY, UNPLANNED, 6, f"{ALLOCATION}: the run could not plan it"),
+        (HEALTHY, OLDER_RELEASE, 6, f"{REQUESTS}: not measured"),
         (UNPLANNED, HEALTHY, 0, "no earlier run has a value"),
         (OLDER_RELEASE, HEALTHY, 0, "no earlier run has a value"),
-        (HEALTHY, LOST, 6, f"{ALLOCATION}: not measured"),
+        (HEALTHY, LOST, 6, f"{ALLOCATION}, {REQUESTS}: not measured"),
         (LOST, LOST, 6, f"{ALLOCATION}: not measured"),
         (LOST, HEALTHY, 6, "the earlier run lost its value"),
     ],

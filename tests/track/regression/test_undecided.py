@@ -22,6 +22,7 @@ from tests.track.regression.nights import judge_nights, list_exit_codes, list_up
 BOTH, ONE, OTHERS = ("w1", "w2"), ("w1",), ("w3", "w4")
 METRIC, GOOD, BAD = "disk/sync_iops", 100.0, 50.0
 ACKS = [Ack(METRIC, "r12", "w2 is retired", 2e9)]
+GIVEN_UP = Ack("disk", "r14", "the disks are gone", 2e9)
 STEADY = build_phase(build_measurement("fsync_p99_s", 1.0), name="steady")
 SEARCH = SearchConditions("disk", {}, BOTH, "IOPS", 1000.0, DEFAULT_OBJECTIVE, RequestType.WRITES, None, False)
 CONDITIONS = RunConditions(0.0, "load:1", {"fio": "3.33"}, {"disk": "a"}, nodes={"disk": BOTH})
@@ -69,14 +70,20 @@ def test_i12_open_regression_is_undecided_and_alerts_when_its_series_ends(build_
 
 
 @SERIES_ENDS
-def test_healthy_series_ends_without_holding_later_nights(build_night, later_night, reason):
-    nights = [build_night(GOOD)] * 14 + [later_night] * 2
-    assert (list_exit_codes(nights)[-1], list_updates(nights)) == (0, [])
+def test_i11_only_a_new_series_or_an_ack_ends_a_healthy_one(build_night, later_night, reason):
+    nights = [build_night(GOOD)] * 14 + [later_night] * 9
+    is_missing = reason.startswith("the run")
+    assert (list_exit_codes(nights)[15:], list_updates(nights)) == ([6 * is_missing] * 8, [])
+    assert ("MISSING disk, in part or whole, since run r14" in render_last_night(nights)) is is_missing
+    assert list_exit_codes(nights, [GIVEN_UP])[15:] == [0] * 8
+    for other in (replace(GIVEN_UP, run="r13"), replace(GIVEN_UP, until_s=1.0), replace(GIVEN_UP, metric="steady")):
+        assert list_exit_codes(nights, [other])[-1] == 6 * is_missing
 
 
 @SERIES_ENDS
 def test_ack_accepts_the_regression_of_an_ended_series(build_night, later_night, reason):
-    verdict = judge_nights([build_night(GOOD)] * 12 + [build_night(BAD)] * 2 + [later_night] * 2, ACKS)[-1]
+    acks = [*ACKS, GIVEN_UP]
+    verdict = judge_nights([build_night(GOOD)] * 12 + [build_night(BAD)] * 2 + [later_night] * 2, acks)[-1]
     assert (verdict.verdict, verdict.unmatched_acks, list_exported_states(verdict)) == ("pass", [], ["accepted"])
 
 

@@ -10,7 +10,8 @@ from stressor.measure.workloads.api import rates, spec
 from stressor.measure.workloads.api.analysis import evaluate_api_phase
 from stressor.measure.workloads.base import api_rate, process_costs
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons
-from stressor.measure.workloads.base.metric import ALLOCATION, HIGHER, MEMORY, TIME, Metric
+from stressor.measure.workloads.base.metric import ALLOCATION, CPU_RATIO, HIGHER, MEMORY, TIME, Metric
+from stressor.measure.workloads.base.probe_latency import PROBE_MEDIAN
 from stressor.measure.workloads.base.process_costs import CostPlan
 from stressor.measure.workloads.base.process_counters import Program
 from stressor.measure.workloads.base.work_counts import (
@@ -40,7 +41,25 @@ SERVER_ALLOCATION = Metric(
 )
 ETCD_ALLOCATION = Metric("etcd_allocated_per_request_bytes", HIGHER, ALLOCATION, "etcd's allocation", decides=True)
 SERVER_MEMORY = Metric("apiserver_memory_bytes", HIGHER, MEMORY)
-METRICS = (*CPU_PER_REQUEST.values(), SERVER_ALLOCATION, ETCD_ALLOCATION, SERVER_MEMORY)
+_RATIOS = (
+    Metric(
+        "write_to_etcd_cpu_ratio",
+        HIGHER,
+        TIME,
+        "write latency over etcd's CPU time",
+        decides=True,
+        ratio_of=(replace(PROBE_MEDIAN, name="probe_write_p50_s"), CPU_PER_REQUEST[Program.ETCD]),
+    ),
+    Metric(
+        "apiserver_to_etcd_cpu_ratio",
+        HIGHER,
+        CPU_RATIO,
+        "API servers' over etcd's CPU time",
+        decides=True,
+        ratio_of=(CPU_PER_REQUEST[Program.API_SERVER], CPU_PER_REQUEST[Program.ETCD]),
+    ),
+)
+METRICS = (*CPU_PER_REQUEST.values(), *_RATIOS, SERVER_ALLOCATION, ETCD_ALLOCATION, SERVER_MEMORY)
 
 
 def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:

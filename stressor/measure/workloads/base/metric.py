@@ -44,6 +44,7 @@ MEMORY = MetricType(Evidence.OTHER, 0.15, step=0.5)
 LOSS = MetricType(Evidence.OTHER, 0.2, precision=0.01)
 """A share of lost packets is usually zero, where no relative step exists."""
 OTHER = MetricType(Evidence.OTHER, 0.2)
+CPU_RATIO = MetricType(Evidence.SHARE, 0.07)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +65,8 @@ class Metric:
     """Whether this cost for each start is higher on a fuller node, at most in proportion to its pods."""
     profiled: str = ""
     """The component whose allocation profile shows where this count grew."""
+    ratio_of: tuple[Metric, Metric] | None = None
+    """Regression detection divides the first by the second, which a slow machine raises about as much."""
 
     def has_name(self, name: str) -> bool:
         """Return whether a measurement is of this metric. A condition, such as "at 2 cores: ", may come first."""
