@@ -6,6 +6,7 @@ To be quick, a journal has one reading a minute, as in a long soak's summaries.
 import json
 import math
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -24,6 +25,7 @@ from stressor.measure.report.results.phases import evaluate_phases
 from stressor.measure.soak import events_model as polls
 from stressor.measure.soak import trends
 from stressor.measure.soak.node_state import compute_poll_period_s
+from stressor.measure.workloads.base.analysis import StepEvidence, StepFact, TimeWindow
 from tests.support.journals import HEADER, build_effect_item, build_event_item, build_proof_item
 from tests.support.paths import ROOT
 from tests.support.soak_parts import ImitatedSoak, _write_journal
@@ -70,7 +72,7 @@ def plan_night(folder, shares=()):
     return replace(plan, sources=sources, periods_s=periods_s, guarded=(*MEMBERS, WORKER, BYSTANDER))
 
 
-def evaluate_night(plan, seed, *, has_leak=False, steady_leak=None):
+def evaluate_night(plan, seed, *, has_leak=False, has_dip=False, steady_leak=None):
     """`steady_leak` is a program, and its MiB at the start and at the end."""
     rng, stages = Random(seed), len(plan.steps)
     items = [(0, RecordKind.PLAN, plan), (0, RecordKind.VERDICT_RULES, {"version": RULES_VERSION})]
@@ -81,7 +83,7 @@ def evaluate_night(plan, seed, *, has_leak=False, steady_leak=None):
         items += _draw_member(rng, host)
     for signal in trends.PRESSURE_RESOURCES:
         items += _sample_signal(signal, WORKER, lambda _: rng.uniform(0.0, 0.05))
-    items += [*_draw_bystander(rng, stages), *_draw_memory_facts(rng, stages, has_leak)]
+    items += [*_draw_bystander(rng, stages), *_draw_memory_facts(rng, stages, has_leak, has_dip)]
     items += _draw_node_memory_facts(rng, stages, steady_leak)
     items.append(build_effect_item(END_S + 2, fx.CleanUp(suspend_only=False)))
     items.append(build_effect_item(END_S + 3, fx.Finish(0, "ended")))
@@ -89,6 +91,25 @@ def evaluate_night(plan, seed, *, has_leak=False, steady_leak=None):
         path = Path(folder, "journal.jsonl")
         _write_journal(path, replace(HEADER, schema=PACKED_SCHEMA), plan, items)
         return evaluate_phases(read_journal(path))[0]
+
+
+def evaluate_parts(seed, *, has_leak=False):
+    """Return the verdicts on the memory of a night that is cut twice. The control plane's six processes are judged."""
+    rng, verdicts = Random(seed), set()
+    cuts = (0, int(rng.uniform(0.1, 0.45) * MAX_MEMORY_RECORDS), int(rng.uniform(0.55, 0.9) * MAX_MEMORY_RECORDS), None)
+    for index, program in enumerate(("etcd", "apiserver") * len(MEMBERS)):
+        curve, earlier = list(_draw_memory(rng, 1, program, has_leak and index == seed % 2)), []
+        for first, last in pairwise(cuts):
+            sizes, record_s = curve[first:last], NIGHT_S / MAX_MEMORY_RECORDS
+            facts = tuple(
+                StepFact(at * record_s, trends.RESIDENT_BYTES_TOPIC, {program: {"cp1": size}})
+                for at, size in enumerate(sizes)
+            )
+            step = StepEvidence(0, (), {}, 0.0, TimeWindow(0.0, len(sizes) * record_s), facts=facts)
+            (trend,) = trends.measure_memory_trends(None, step, step.held)
+            verdicts.add(trends.add_earlier_growth(trend, earlier).verdict)
+            earlier += trends.list_memory_floors(None, [step])
+    return verdicts
 
 
 def _draw(rng, name):
@@ -155,12 +176,18 @@ def _draw_bystander(rng, stages):
     yield _build_fact(END_S, stages, polls.HOST_POLL_TOPIC, polls.Poll(END_S, (kill,), pending=(gap,)))
 
 
-def _draw_memory_facts(rng, stages, has_leak):
+def _draw_memory_facts(rng, stages, has_leak, has_dip):
     processes = [(program, host) for program in ("etcd", "apiserver") for host in MEMBERS]
     leaking = rng.choice(processes)
     curves = {key: list(_draw_memory(rng, stages, key[0], has_leak and key == leaking)) for key in processes}
     curves["etcd", BYSTANDER] = list(_draw_memory(rng, stages, "etcd", True))
     count = MAX_MEMORY_RECORDS * stages
+    if has_dip:
+        # The process loses a fifth to a half of its memory once: for good, or for some minutes.
+        first = rng.randrange(count // 12, count - 2)
+        lost_bytes = rng.uniform(0.2, 0.5) * curves[leaking][first]
+        for index in range(first, rng.choice((count, min(count, first + rng.randint(1, 5))))):
+            curves[leaking][index] -= lost_bytes
     for index in range(count):
         fact = trends.build_resident_bytes_fact({key: curve[index] for key, curve in curves.items()})
         yield _build_fact(START_S + (index + 1) * NIGHT_S / count, stages, trends.RESIDENT_BYTES_TOPIC, fact)

@@ -191,6 +191,7 @@ class Code:
     LATENCY_DRIFT_UNDECIDED = _declare("latency-drift-undecided", _METHOD, Trait.NOTE | Trait.LONGER_HOLD)
     MEMORY_LEAK = _declare("memory-leak", _FAULT, problem="A program's memory keeps growing under a steady load")
     MEMORY_GROWTH_MINOR = _declare("memory-growth-minor", _RESULT, Trait.NOTE | Trait.LONGER_HOLD | Trait.CAVEAT)
+    MEMORY_NOT_STEADY = _declare("memory-not-steady", _JUDGED, Trait.NOTE | Trait.LONGER_HOLD | Trait.CAVEAT)
     MEMORY_GROWTH_UNDECIDED = _declare("memory-growth-undecided", _DOUBT, Trait.LONGER_HOLD)
     MEMORY_TREND_UNKNOWN = _declare("memory-trend-unknown", _JUDGED)
     POD_LEFTOVERS_GROWING = _declare(

@@ -16,6 +16,8 @@ MIN_DELIVERED_RATIO = 0.9
 """Our own choice: the share of the planned requests, traffic, pods or CPU below which a load missed its level."""
 MIN_SLOW_LEAK_HOLD_S = 7200.0
 """Memory may take an hour to settle at a new load. With less than another hour, healthy growth looks like a leak."""
+LEAK_CHECK_HOLD_S = 6 * 3600.0
+"""Our own choice: the hold that can rule a leak out. A cache may fill for five hours, and hide a leak until then."""
 
 
 class EventKind(StrEnum):
@@ -153,6 +155,10 @@ class MemoryFloors:
     host: str
     hold_s: float
     floors_bytes: tuple[float, ...]
+
+
+def can_rule_out_leak(held_s: float) -> bool:
+    return is_hold_complete(held_s, LEAK_CHECK_HOLD_S)
 
 
 def can_show_slow_leak(held_s: float) -> bool:

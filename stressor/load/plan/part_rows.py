@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from stressor.base.common.need import holds_need
+from stressor.base.common.soak_results import can_rule_out_leak
 from stressor.base.common.text import format_name_list, format_row
 from stressor.base.common.units import format_number
 from stressor.base.model.hosts import Inventory
@@ -10,6 +11,7 @@ from stressor.base.model.plans import Plan, Step
 from stressor.load.plan.need import render_needs
 from stressor.measure.registry import get_workload
 from stressor.measure.soak.parts import describe_part
+from stressor.measure.soak.resource_trends import LEAK_CHECK_TEXT
 from stressor.measure.soak.stages import NO_CPU, NO_MEMORY
 from stressor.measure.soak.step_levels import read_step_levels
 from stressor.measure.workloads.base.soak_part import HELD_PODS, STAGE
@@ -64,6 +66,9 @@ def render_parts(plan: Plan, inventory: Inventory) -> Iterator[str]:
     )
     for label, text in dict.fromkeys(rows):
         yield from format_row(label, text)
+    soaks = [step for step in plan.steps if get_workload(step.kind).traits.is_soak]
+    for phase in dict.fromkeys(step.phase for step in soaks if not can_rule_out_leak(step.hold_s)):
+        yield from format_row("SCOPE", f"{phase}: {LEAK_CHECK_TEXT}")
 
 
 def _list_rows(step: Step, inventory: Inventory) -> Iterator[tuple[str, str]]:

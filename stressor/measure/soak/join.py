@@ -10,7 +10,7 @@ from itertools import chain
 from stressor.base.common.codes import Code
 from stressor.base.common.request_results import RequestSummary, RequestType, ServerRequests
 from stressor.base.common.results import Finding, Measurement, PhaseResult, SoakPart
-from stressor.base.common.soak_results import SoakSummary, TimelineEvent, is_hold_complete
+from stressor.base.common.soak_results import SoakSummary, TimelineEvent
 from stressor.base.common.verdict import merge_verdicts
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
@@ -18,7 +18,6 @@ from stressor.measure.soak.analysis import STABILITY_BY_VERDICT
 from stressor.measure.soak.events import limit_timeline
 from stressor.measure.soak.joined_drift import report_drift_across_parts
 from stressor.measure.soak.stage_results import conclude_stage, describe_stage_answer
-from stressor.measure.soak.trends import MIN_LEAK_HOLD_S
 from stressor.measure.workloads.base.analysis import sort_findings
 from stressor.measure.workloads.base.probe_latency import UNJUDGED_SCOPE
 from stressor.measure.workloads.base.requests import UNPROBED_SCOPE
@@ -77,7 +76,6 @@ def _join_stages(parts: Sequence[SoakPart]) -> PhaseResult:
         result,
         verdict=merge_verdicts(stage.verdict or Verdict.UNKNOWN for stage in stages),
         measured=_join_distinct((describe_stage_answer(stages), *_list_scopes(result, parts)), "; "),
-        limit=max(results, key=_rank_missing_checks).limit,
         soak=SoakSummary(required_s, segments, parts[-1].summary.is_resumable, tuple(stages)),
     )
 
@@ -95,8 +93,8 @@ def _drop_lower_load_notes(results: Sequence[PhaseResult]) -> list[PhaseResult]:
 
 
 def _rank_missing_checks(result: PhaseResult) -> tuple[bool, int]:
-    """The stage that checked the least says what the soak may claim to have checked (I12)."""
-    is_too_short = result.has_finding(Code.SOAK_TOO_SHORT)
+    """The stage or part that checked the least says what the soak may claim to have checked (I12)."""
+    is_too_short = result.has_finding(Code.SOAK_TOO_SHORT) or result.has_finding(Code.SOAK_STAGES_TOO_SHORT)
     return is_too_short, sum(finding.severity is Verdict.UNKNOWN for finding in result.findings)
 
 
@@ -122,6 +120,7 @@ def _merge_results(
     return replace(
         longest,
         verdict=merge_verdicts(verdicts),
+        limit=max((longest, *results), key=_rank_missing_checks).limit,
         bottleneck=_join_distinct((result.bottleneck for result in results), "; "),
         confidence="",
         measurements=tuple(measurements),
@@ -137,10 +136,6 @@ def _label_finding(finding: Finding, label: str, results: Sequence[PhaseResult],
     """Name the finding's run or stage, unless every one has it."""
     if all(finding in other.findings for other in results):
         return finding
-    has_long_part = any(other.soak and is_hold_complete(other.soak.longest_s, MIN_LEAK_HOLD_S) for other in results)
-    if finding.code == Code.SOAK_TOO_SHORT and has_long_part:
-        # Without the advice to soak for longer.
-        return Finding(finding.severity, f"{label}: {finding.text}", code="soak-part-too-short")
     # `load-stopped` would say that the latest run was stopped.
     code = Code.SOAK_PART_STOPPED if finding.code == Code.LOAD_STOPPED and not is_last else finding.code
     return replace(finding, text=f"{label}: {finding.text}", code=code)

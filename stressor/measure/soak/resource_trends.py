@@ -6,13 +6,17 @@ from dataclasses import dataclass, replace
 
 from stressor.base.common.codes import Code
 from stressor.base.common.results import Finding, Measurement
-from stressor.base.common.soak_results import MIN_SLOW_LEAK_HOLD_S, can_show_slow_leak, is_hold_complete
+from stressor.base.common.soak_results import LEAK_CHECK_HOLD_S, can_rule_out_leak, is_hold_complete
+from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict
 from stressor.base.objective.render import format_length
 from stressor.measure.soak import trends
 from stressor.measure.soak.events import is_unloaded_worker
 from stressor.measure.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
+from stressor.measure.workloads.base.drift import LONGER_HOLD_ADVICE
 from stressor.measure.workloads.base.soak_part import STAGE
+
+LEAK_CHECK_TEXT = f"{trends.LEAKS_NOT_CHECKED}: that needs {LEAK_CHECK_HOLD_S / 3600:g}h at one level"
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,8 +62,14 @@ def _evaluate_step(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -
         earlier = (*phase.earlier_memory_floors, *trends.list_memory_floors(phase, earlier_steps))
         memory_trends = [trends.add_earlier_growth(trend, earlier) for trend in memory_trends]
         result = _evaluate_long_hold(phase, step, held, memory_trends, pressure_rises)
+    findings = [*result.findings, *context_notes]
+    if not can_rule_out_leak(held.length_s):
+        text = f"{format_length(held.length_s)} at one level is too short to rule out a leak"
+        code = Code.SOAK_STAGES_TOO_SHORT if STAGE in step.params else Code.SOAK_TOO_SHORT
+        findings.append(Finding(Verdict.PASS, text, f"hold one level for {LEAK_CHECK_HOLD_S / 3600:g}h", code=code))
+    reasons = tuple(finding.text for finding in findings if finding.code == Code.MEMORY_GROWTH_UNDECIDED)
     measurements = tuple(trends.measure_memory_growth(all_trends))
-    return replace(result, measurements=measurements, findings=(*result.findings, *context_notes))
+    return replace(result, measurements=measurements, findings=tuple(findings), reasons=reasons)
 
 
 def _evaluate_short_hold(
@@ -67,18 +77,12 @@ def _evaluate_short_hold(
 ) -> ResourceTrends:
     """A short hold cannot tell a leak from a warm-up, so only an API server's fast leak fails it."""
     leaks = [trend for trend in memory_trends if trend.is_fast_leak and held.length_s >= trends.MIN_FAST_LEAK_HOLD_S]
-    needed = f"{trends.MIN_LEAK_HOLD_S / 60:g}m"
-    invisible = trends.describe_invisible_leaks(memory_trends, held, is_long=False)
-    text = f"{format_length(held.length_s)} is too short to detect {invisible} or rising pressure"
-    findings = (
-        *map(trends.report_fast_leak, leaks),
-        *trends.report_pressure_rises(pressure_rises, long_enough=False),
-        Finding(Verdict.PASS, text, f"hold each level for at least {needed}", code=Code.SOAK_TOO_SHORT),
-    )
-    limit = (
-        "no fast leak in an API server" if leaks else f"{trends.LEAKS_NOT_CHECKED}: that needs {needed} at one level"
-    )
-    return ResourceTrends(limit, tuple(f"memory of {trend.subject}" for trend in leaks), (), findings)
+    findings = [*map(trends.report_fast_leak, leaks), *trends.report_pressure_rises(pressure_rises, long_enough=False)]
+    for trend in memory_trends:
+        if trend.doubling is not None and trend not in leaks:
+            findings.append(trends.report_doubling(trend.subject, *trend.doubling))
+    limit = "no fast leak in an API server" if leaks else LEAK_CHECK_TEXT
+    return ResourceTrends(limit, tuple(f"memory of {trend.subject}" for trend in leaks), (), tuple(findings))
 
 
 def _evaluate_long_hold(
@@ -93,24 +97,20 @@ def _evaluate_long_hold(
     unread_pressure = list(trends.report_unknown_pressure(phase, step.nodes, held))
     pressure = trends.report_pressure_rises(pressure_rises, long_enough=True)
     findings = [*growth, *unread_memory, *pressure, *unread_pressure]
-    if not unread_memory and phase.probe and not phase.workers_only:
-        text = f"this soak could not have seen {trends.describe_invisible_leaks(memory_trends, held, is_long=True)}"
-        findings.append(
-            Finding(Verdict.PASS, text, "soak for longer to see slower leaks", code=Code.SOAK_LEAK_RESOLUTION)
-        )
-    limit = trends.describe_checked_programs(memory_trends)
-    if STAGE in step.params and not can_show_slow_leak(held.length_s):
-        needed = f"{MIN_SLOW_LEAK_HOLD_S / 3600:g}h"
-        limit += f" (slow {trends.LEAKS_NOT_CHECKED}: that needs stages of {needed})"
-        text = f"stages under {needed} are too short to detect a slow leak"
-        advice = f"hold each stage for at least {needed}"
-        findings.append(Finding(Verdict.PASS, text, advice, code=Code.SOAK_STAGES_TOO_SHORT))
+    unsteady = [trend.subject for trend in memory_trends if trend.verdict is Verdict.PASS and not trend.is_steady]
+    if not can_rule_out_leak(held.length_s):
+        limit = LEAK_CHECK_TEXT
+    elif unsteady:
+        limit = f"{trends.LEAKS_NOT_CHECKED}: memory was not steady"
+        text = f"the memory of {format_name_list(unsteady)} dipped or jumped, which can hide a leak"
+        findings.append(Finding(Verdict.PASS, text, LONGER_HOLD_ADVICE, code=Code.MEMORY_NOT_STEADY))
+    else:
+        limit = trends.describe_checked_programs(memory_trends)
     if not unread_pressure:
         limit += ", no rising pressure"
     bottlenecks = [f"memory of {trend.subject}" for trend in memory_trends if trend.verdict is Verdict.FAIL]
     bottlenecks += [rise.subject for rise in pressure_rises if rise.is_failure]
-    reasons = tuple(finding.text for finding in growth if finding.severity is Verdict.UNKNOWN)
-    return ResourceTrends(limit, tuple(bottlenecks), (), tuple(findings), reasons)
+    return ResourceTrends(limit, tuple(bottlenecks), (), tuple(findings))
 
 
 def report_bystander(text: str) -> Finding:

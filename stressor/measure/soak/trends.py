@@ -1,15 +1,15 @@
 """Detect rising pressure and memory leaks under a steady load."""
 
+import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import accumulate, pairwise
+from itertools import accumulate, groupby, pairwise
 from statistics import linear_regression, median
 
 from stressor.base.common.codes import Code
 from stressor.base.common.results import Finding, Measurement
 from stressor.base.common.soak_results import MemoryFloors, can_show_slow_leak
-from stressor.base.common.units import format_number
 from stressor.base.model.outcomes import Verdict
 from stressor.base.model.signals import API_ENDPOINT_SOURCE
 from stressor.base.stats.inference import (
@@ -186,10 +186,14 @@ SCATTER_FACTORS, SMALL_SHARE_SCATTER_FACTORS = (2, 3), (5, 15)
 needs the second pair, because a large, healthy process wanders by more than LEAK_BYTES. They were
 chosen on simulated nights, with other seeds than those of the tests."""
 FAST_LEAK_RATIO, FAST_LEAK_BYTES, MIN_FAST_RISE_SHARE = 2.0, 2 * LEAK_BYTES, 0.1
-"""The growth of an API server that is a leak even in a short soak. Go lets the heap reach twice its live size before it
-collects (GOGC=100), so new load explains less. etcd has no such bound: it keeps every write until a compaction."""
+"""Growth that never passes, however short the hold. Go lets the heap reach twice its live size before it collects
+(GOGC=100), so new load explains less. A short hold fails only an API server: etcd keeps writes until a compaction."""
 MIN_FAST_LEAK_HOLD_S = LEAK_INTERVALS * 15.0
 """An API server's memory is read about every 10 s, and each interval needs a reading."""
+SETTLING_SHARE = 0.75
+"""In a hold that is too short to settle, a healthy process can gain this share of its start as steadily as a leak."""
+STEADY_RATIO = 1.2
+"""Our own choice: only floors within this factor in the second half rule a leak out. A dip or a jump can hide one."""
 REPORTED_GROWTH_RATIO = 1.1
 """Our own choice: growth by this factor is reported, although it passes."""
 
@@ -200,6 +204,7 @@ class MemoryTrend:
 
     Measurements use the floors of the `sixths`, so that they compare with those of earlier runs. If `floors` adds up
     the growth of several holds, `joined_readings` has each hold's floors as they were read, without the settling.
+    `doubling` has the floors before and after the process more than doubled in this hold, if it did.
     """
 
     program: str
@@ -209,6 +214,7 @@ class MemoryTrend:
     n: int
     hold_s: float
     joined_readings: tuple[tuple[float, ...], ...] = ()
+    doubling: tuple[float, float] | None = None
 
     @property
     def readings(self) -> tuple[tuple[float, ...], ...]:
@@ -226,7 +232,7 @@ class MemoryTrend:
     @property
     def growth_bytes(self) -> float:
         """The last floor minus the lowest."""
-        return self.floors[-1] - min(self.floors)
+        return self.floors[-1] - min(self.floors) if self.floors else 0.0
 
     @property
     def verdict(self) -> Verdict:
@@ -234,8 +240,23 @@ class MemoryTrend:
         # A leak may start at any time, so every length is tried.
         verdicts = {self._judge_spans(span) for span in range(1, (len(self.floors) + 1) // 2)}
         if verdicts <= {Verdict.PASS}:
-            return Verdict.PASS
+            return Verdict.PASS if self.doubling is None else Verdict.UNKNOWN
         return Verdict.FAIL if Verdict.FAIL in verdicts and not self.was_as_high_before else Verdict.UNKNOWN
+
+    @property
+    def is_steady(self) -> bool:
+        late = self.floors[len(self.floors) // 2 :]
+        return not late or max(late) < max(STEADY_RATIO * min(late), min(late) + MIN_LEAK_BYTES)
+
+    @property
+    def visible_bytes_per_h(self) -> float:
+        """The slowest steady growth through the whole hold that would not have passed."""
+        first, scatter_bytes = self.floors[0], _compute_scatter_bytes(self.floors, 0, self.readings)
+        # Each half of the time must show it.
+        large_bytes = max(LEAK_SHARE * first, 2 * SCATTER_FACTORS[0] * scatter_bytes)
+        small_bytes = 2 * SMALL_SHARE_SCATTER_FACTORS[0] * scatter_bytes
+        hours = self.hold_s / 3600 * (len(self.floors) - 2) / len(self.floors)
+        return max(self.compute_leak_bytes(first), min(large_bytes, small_bytes)) / hours
 
     def compute_leak_bytes(self, first_floor: float) -> float:
         """Return the growth that is a leak. The size that it is a share of includes what higher loads have cost."""
@@ -257,8 +278,10 @@ class MemoryTrend:
         growth_bytes, rise_bytes = span * (first_slope + last_slope), span * min(first_slope, lasting_slope)
         if growth_bytes < self.compute_leak_bytes(floors[start]) or rise_bytes < MIN_RISE_SHARE * growth_bytes:
             return Verdict.PASS
-        is_small_share = span * (first_slope + lasting_slope) < LEAK_SHARE * floors[start]
-        undecided_factor, leak_factor = SMALL_SHARE_SCATTER_FACTORS if is_small_share else SCATTER_FACTORS
+        share = span * (first_slope + lasting_slope) / floors[start]
+        if share < SETTLING_SHARE and not can_show_slow_leak(self.hold_s):
+            return Verdict.PASS
+        undecided_factor, leak_factor = SMALL_SHARE_SCATTER_FACTORS if share < LEAK_SHARE else SCATTER_FACTORS
         factor = rise_bytes / _compute_scatter_bytes(floors, start, self.joined_readings or (floors,))
         if factor < undecided_factor:
             return Verdict.PASS
@@ -308,6 +331,13 @@ def _remove_jump(floors: Sequence[float], first: int, last: int) -> Sequence[flo
     return [*floors[:index], *(floor - largest_bytes + second_bytes for floor in floors[index:])]
 
 
+def _find_doubling(records: Sequence[tuple[float, float]], count: int) -> tuple[float, float] | None:
+    """Intervals without a record are left out, so that a short hold or a gap hides nothing (I11)."""
+    floors = [min(size for _, size in part) for _, part in groupby(records, lambda record: int(record[0] * count))]
+    warm = max(floors[: int(WARM_UP_SHARE * len(floors)) + 1], default=0.0)
+    return (warm, max(floors)) if floors and max(floors) - warm >= _compute_fast_leak_bytes(warm) else None
+
+
 def _compute_scatter_bytes(floors: Sequence[float], start: int, readings: Sequence[Sequence[float]]) -> float:
     """Return the larger of two medians, which a brief peak does not raise: the change from one step to the next, and
     the distance from a straight line after `start`. Only the latter shows a process that wanders slowly."""
@@ -348,7 +378,9 @@ def measure_memory_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWi
     for key, records in sorted(by_process.items()):
         sixths = _compute_floors(records, LEAK_INTERVALS)
         floors = _compute_floors(records, count) or sixths
-        trends.append(MemoryTrend(*key, floors, sixths, len(records), held.length_s))
+        trends.append(
+            MemoryTrend(*key, floors, sixths, len(records), held.length_s, doubling=_find_doubling(records, count))
+        )
     return tuple(trends)
 
 
@@ -404,11 +436,12 @@ def _list_changes(floors: Sequence[float]) -> list[float]:
 
 def report_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Finding]:
     """Report the leaks and other growth in a step that lasted at least MIN_LEAK_HOLD_S."""
-    checked = [trend for trend in trends if trend.floors]
     # The short report shows only the first of the findings that share their advice.
-    for trend in sorted(checked, key=lambda trend: -trend.growth_bytes):
+    for trend in sorted(trends, key=lambda trend: -trend.growth_bytes):
         if trend.verdict is Verdict.FAIL:
             yield report_leak(trend, trend.compute_leak_bytes(min(trend.floors)))
+        elif trend.doubling is not None:
+            yield report_doubling(trend.subject, *trend.doubling)
         elif trend.verdict is Verdict.UNKNOWN:
             doubt = "it was as high before" if trend.was_as_high_before else "its readings vary too much"
             text = f"{describe_growth(trend)} and is still rising; that may be a leak, but {doubt}"
@@ -435,7 +468,14 @@ def describe_checked_programs(trends: Sequence[MemoryTrend]) -> str:
     if not names:
         return LEAKS_NOT_CHECKED
     others = f"{', '.join(names[:-1])} or " if len(names) > 1 else ""
-    return f"no leak in {others}{names[-1]}"
+    mib_per_h = max(trend.visible_bytes_per_h for trend in trends if trend.program in checked) / 2**20
+    return f"no leak of over {math.ceil(mib_per_h)} MiB an hour in {others}{names[-1]}"
+
+
+def report_doubling(subject: str, before_bytes: float, after_bytes: float) -> Finding:
+    sizes = f"from {before_bytes / 2**20:.0f} MiB to {after_bytes / 2**20:.0f} MiB"
+    text = f"the memory of {subject} grew {sizes} under the same load; it doubled, which may be a leak"
+    return Finding(Verdict.UNKNOWN, text, LONGER_HOLD_ADVICE, code=Code.MEMORY_GROWTH_UNDECIDED)
 
 
 def report_leak(trend: MemoryTrend, limit_bytes: float) -> Finding:
@@ -448,20 +488,6 @@ def report_leak(trend: MemoryTrend, limit_bytes: float) -> Finding:
 
 def report_fast_leak(trend: MemoryTrend) -> Finding:
     return report_leak(trend, _compute_fast_leak_bytes(min(trend.floors)))
-
-
-def describe_invisible_leaks(trends: Sequence[MemoryTrend], held: TimeWindow, *, is_long: bool) -> str:
-    """Describe the leaks that a hold of this length cannot detect, given the largest process."""
-    eligible = [trend for trend in trends if is_long or trend.program == APISERVER_PROGRAM]
-    if not eligible or not all(trend.floors for trend in eligible) or held.length_s < MIN_FAST_LEAK_HOLD_S:
-        return "a leak"
-    largest = max(eligible, key=lambda trend: trend.floors[0])
-    growth = largest.compute_leak_bytes(largest.floors[0]) if is_long else _compute_fast_leak_bytes(largest.floors[0])
-    # The first and the last floor are one interval less than the hold apart. Two equal spans may cover one less again.
-    count = min(len(trend.floors) for trend in eligible)
-    minutes = min(trend.hold_s for trend in eligible) / 60 * (count - (2 if is_long else 1)) / count
-    rate = f"less than {format_number(growth / 2**20 / minutes, 3)} MiB a minute"
-    return f"a leak of {rate}" if is_long else f"an API server leak of {rate}, any leak in etcd,"
 
 
 def measure_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Measurement]:

@@ -11,6 +11,7 @@ from stressor.base.common.run_options import RunOptions
 from stressor.base.errors import ConfigError
 from stressor.base.model.plans import Phase
 from stressor.engine.controller.parts import list_part_steps
+from stressor.load.plan.part_rows import render_parts
 from stressor.load.plan.plan_file import read_plan
 from stressor.load.plan.pod_layout import Worker, add_pod_layout
 from stressor.load.plan.preview import preview_plan
@@ -210,3 +211,10 @@ def test_every_pod_that_the_computed_fit_places_gets_a_node_with_room(required, 
         assert all(used <= available for used, available in zip(sum_requests(groups), room, strict=True))
     is_complete = sum(sum_requests(groups)[2] for groups in placement) == sum_requests(required)[2]
     assert is_complete == has_placement(required, sorted(free, reverse=True), ())
+
+
+@pytest.mark.parametrize(("length", "is_checked"), [("5h", False), ("6h", True)])
+def test_plan_says_which_length_checks_leaks(cluster, length, is_checked):
+    source, _ = load_need(cluster, soak_for=length)
+    rows = "".join(render_parts(source.plan, source.inventory))
+    assert ("leaks not checked: that needs 6h" in rows) is not is_checked

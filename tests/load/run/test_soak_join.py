@@ -103,7 +103,7 @@ def test_reboot_after_an_orderly_stop_passes(soak):
 def test_advice_after_a_bare_resume_has_the_inherited_options(soak):
     soak.run(soak_for="3m", overrides=("soak.params.workers=2",), phases="soak", end=CUT, after_s=60)
     commands = [finding.command for finding in soak.run("r1").phases[0].findings]
-    assert "stressor run soak --phases soak --for 30m --set soak.params.workers=2" in commands
+    assert "stressor run soak --phases soak --for 6h --set soak.params.workers=2" in commands
 
 
 @pytest.mark.parametrize(
@@ -124,12 +124,3 @@ def test_i12_outage_in_the_warm_up_of_a_stopped_part_stays_in_the_verdict(soak, 
 def test_i12_part_that_is_too_short_to_judge_keeps_its_misses(soak):
     soak.run(soak_for="1m", end=OPERATOR, after_s=8, failing=range(2, 7))
     assert soak.run("r1").exit_code == 7
-
-
-@pytest.mark.parametrize(("held_s", "code"), [(1798.0, "soak-part-too-short"), (1700.0, "soak-too-short")])
-def test_part_of_30_minutes_ends_the_advice_to_soak_for_that_long(part, held_s, code):
-    (segment,) = part.result.soak.segments
-    segment = replace(segment, to_unix_s=segment.from_unix_s + held_s)
-    longer = replace(part.result, soak=replace(part.result.soak, segments=(segment,)), findings=())
-    findings = join_parts([replace(part, result=longer), part]).findings
-    assert [finding.code for finding in findings if finding.code.endswith("too-short")] == [code]

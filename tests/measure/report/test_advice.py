@@ -36,7 +36,7 @@ SETTINGS = {
 @pytest.mark.parametrize(
     ("suite", "code", "expected"),
     [
-        ("soak", "soak-too-short", "--for 30m"),
+        ("soak", "soak-too-short", "--for 6h"),
         ("soak", "soak-light-load", "soak.params.cpu=50%"),
         ("soak", "api-recovery-unconfirmed", "soak.cool_down=1m"),
         ("soak-full", "soak-requests-failed", "soak.params.requests_per_s=3"),
@@ -66,9 +66,9 @@ def test_advised_command_plans(suite, code, expected):
 
 
 @pytest.mark.parametrize("code", ["soak-too-short", "soak-stages-too-short"])
-def test_staged_soak_is_advised_a_length_that_shows_slow_leaks(code):
+def test_staged_soak_is_advised_no_length_for_each_stage(code):
     soak = build_soak(Verdict.PASS, Verdict.PASS, Verdict.PASS)
-    assert choose_change(Finding(Verdict.PASS, "", code=code), soak, [journals.STEP]).soak_for_s == 3 * 7200
+    assert choose_change(Finding(Verdict.PASS, "", code=code), soak, [journals.STEP]) is None
 
 
 def test_command_keeps_the_cluster_and_drops_the_options_that_it_replaces():
@@ -107,7 +107,7 @@ def test_only_a_completed_run_is_advised_to_run_for_longer(build):
     too_short = Finding(Verdict.PASS, "too short", "soak for longer", code="soak-too-short")
     soak = PhaseResult(journals.STEP.phase, "soak", Verdict.PASS, "stable", findings=(too_short,))
     report = add_advice(replace(build_report(journal), phases=(soak,)), journal)
-    assert ("--for 30m" in render_screen_report(report)) == (build is journals.build_passed_run)
+    assert ("--for 6h" in render_screen_report(report)) == (build is journals.build_passed_run)
 
 
 @pytest.mark.parametrize(("code", "is_advised"), [("latency-not-judged", False), ("other", True)])

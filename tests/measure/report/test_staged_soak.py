@@ -55,8 +55,8 @@ def test_latency_that_doubles_with_each_stage_is_no_drift(tmp_path):
     assert "at 75%, held together on 1 node: 0.75 cores, 1.17 GiB, 75 pods, 600 requests/s" in summary
 
 
-def test_advice_for_short_stages_gives_each_stage_two_hours(tmp_path):
-    assert "--for 6h --stages 25%,50%,75%" in read_summary(write_staged_soak(tmp_path))
+def test_short_stages_are_advised_one_long_level(tmp_path):
+    assert "hold one level for 6h" in read_summary(write_staged_soak(tmp_path))
 
 
 @pytest.mark.slow
@@ -196,4 +196,4 @@ def test_ordinary_soak_shows_its_levels_and_no_stages(tmp_path, monkeypatch):
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     headline = build_headline(ImitatedSoak(tmp_path).run(soak_for="2m"))
     assert (headline.soak[0], headline.stages) == ("planned 0.2 cores, 128 MiB per node; no result for CPU, memory", ())
-    assert headline.fixes[0].command.endswith("--for 30m")
+    assert headline.fixes[0].command.endswith("--for 6h")

@@ -102,7 +102,7 @@ def build_workers_only_soak(*changed: SignalSeries) -> PhaseEvidence:
 def test_workers_only_soak_passes_without_etcd_and_claims_nothing_about_it() -> None:
     evidence = build_workers_only_soak(build_ready_series(ENDPOINT, 100.0, value=None))
     result = evaluate_phase(evidence)
-    assert (result.verdict, result.limit) == (Verdict.PASS, "no flap, leaks not checked: that needs 30m at one level")
+    assert (result.verdict, result.limit) == (Verdict.PASS, "no flap, leaks not checked: that needs 6h at one level")
     assert "control-plane-not-watched" in [finding.code for finding in result.findings]
     assert "no readings for fsyncs of the etcd" in evaluate_phase(replace(evidence, workers_only=False)).reasons
 

@@ -42,32 +42,48 @@ def build_long_soak(mib: Curve = lambda _: 500.0, io: Curve = lambda _: 0.0, hol
 
 
 def test_long_soak_without_growth_passes_leak_check() -> None:
-    result = evaluate_phase(build_long_soak())
-    assert (result.verdict, len(result.findings)) == (Verdict.PASS, 0)
-    assert result.limit.endswith("no leak in etcd or API server, no rising pressure")
+    result = evaluate_phase(build_long_soak(hold_s=6 * 3600))
+    assert (result.verdict, [item.code for item in result.findings]) == (Verdict.PASS, ["eviction-events-expired"])
+    assert result.limit.endswith("no leak of over 24 MiB an hour in etcd or API server, no rising pressure")
     values = {entry.name: [entry.value, entry.n] for entry in result.measurements}
     assert values["etcd_resident_bytes"] == [90 * MIB, 120]
     assert values["apiserver_resident_growth_ratio"] == [1.0, 120]
 
 
 def test_rising_memory_floor_is_a_leak() -> None:
-    result = evaluate_phase(build_long_soak(lambda part: 500 + 600 * part + 400 * (round(part * 120) % 4)))
+    result = evaluate_phase(build_long_soak(lambda part: 500 + 900 * part + 400 * (round(part * 120) % 4)))
     assert (result.verdict, result.bottleneck) == (Verdict.FAIL, "memory of the API server on n2")
-    assert "grew steadily from 500 MiB to 1000 MiB" in list_failure_texts(result)[0]
+    assert "grew steadily from 500 MiB to 1250 MiB" in list_failure_texts(result)[0]
 
 
 @pytest.mark.parametrize(
     ("mib", "notes"),
     [
-        pytest.param(lambda part: 1500 - 1000 * 0.01**part, 1, id="a cache fills up"),
-        pytest.param(lambda part: 500 if part < 0.8 else 1500, 1, id="one jump"),
-        pytest.param(lambda part: 500 + 120 * part, 1, id="below both bounds"),
-        pytest.param(lambda part: 10 + 20 * part, 0, id="few bytes"),
+        pytest.param(lambda part: 900 - 400 * 0.01**part, "memory-growth-minor", id="a cache fills up"),
+        pytest.param(lambda part: 500 if part < 0.8 else 900, "memory-growth-minor", id="one jump"),
+        pytest.param(lambda part: 500 + 120 * part, "memory-growth-minor", id="below both bounds"),
+        pytest.param(lambda part: 10 + 20 * part, "soak-too-short", id="few bytes"),
     ],
 )
-def test_other_growth_is_no_leak(mib: Curve, notes: int) -> None:
+def test_other_growth_is_no_leak(mib: Curve, notes: str) -> None:
     result = evaluate_phase(build_long_soak(mib))
-    assert (result.verdict, len(result.findings)) == (Verdict.PASS, notes)
+    assert (result.verdict, {item.code for item in result.findings}) == (Verdict.PASS, {notes, "soak-too-short"})
+
+
+@pytest.mark.parametrize("hold_s", [60, 300, 1800, 7200])
+@pytest.mark.parametrize(
+    "mib",
+    [
+        pytest.param(lambda part: 330 if part < 0.8 else 700, id="one jump"),
+        pytest.param(lambda part: 330 + 1670 * part - 900 * (0.5 < part < 0.7), id="one dip"),
+        pytest.param(lambda part: 100 + 1600 * (part % 0.83), id="a restart"),
+        pytest.param(lambda part: None if 0.3 < part < 0.7 else 330 + 900 * part, id="a gap"),
+    ],
+)
+def test_i12_a_process_that_doubled_never_passes(mib: Curve, hold_s: int) -> None:
+    result = evaluate_phase(build_long_soak(mib, hold_s=hold_s))
+    assert result.verdict is not Verdict.PASS
+    assert {"memory-leak", "memory-growth-undecided"} & {finding.code for finding in result.findings}
 
 
 @pytest.mark.parametrize(
@@ -205,7 +221,7 @@ def test_one_jump_in_cpu_pressure_is_a_note_on_cpu_limits(pressure: Curve, code:
     cpu = replace(evidence.series["psi_io_some_ratio", "n2"], signal="psi_cpu_some_ratio")
     evidence = build_long_soak()
     result = evaluate_phase(replace(evidence, series={**evidence.series, (cpu.signal, "n2"): cpu}))
-    (finding,) = result.findings
+    (finding,) = (finding for finding in result.findings if finding.code != "soak-too-short")
     assert (result.verdict, finding.code, "CPU limits" in finding.advice) == (verdict, code, verdict is Verdict.PASS)
 
 
@@ -235,11 +251,10 @@ def test_other_pressure_passes(io: Curve) -> None:
 def test_short_soak_skips_leak_check_with_finding() -> None:
     result = evaluate_phase(build_long_soak(lambda part: 500 + 500 * part, lambda part: part, hold_s=300))
     assert (result.verdict, result.bottleneck) == (Verdict.PASS, "")
-    assert result.limit.endswith("leaks not checked: that needs 30m at one level")
+    assert result.limit.endswith("leaks not checked: that needs 6h at one level")
     risen, short = result.findings
     assert risen.text.startswith("tasks on n2 waited for I/O")
     assert short.code == "soak-too-short"
-    assert "an API server leak of less than 120 MiB a minute" in short.text
 
 
 @pytest.mark.parametrize(
@@ -258,10 +273,10 @@ def test_short_soak_fails_only_on_a_fast_leak(mib: Curve, hold_s: int, codes: li
 
 
 def test_i4_missing_memory_and_pressure_data_are_reported() -> None:
-    result = evaluate_phase(build_long_soak(lambda part: 500 if part < 0.6 else None, lambda _: None))
-    assert [(entry.severity, entry.code, "n2" in entry.text) for entry in result.findings] == [
+    result = evaluate_phase(build_long_soak(lambda part: 500 if part < 0.6 else None, lambda _: None, 6 * 3600))
+    assert [(entry.severity, entry.code, "n2" in entry.text) for entry in result.findings[1:]] == [
         (Verdict.UNKNOWN, "memory-trend-unknown", True),
         (Verdict.UNKNOWN, "pressure-trend-unknown", True),
     ]
-    assert result.limit.endswith("one leader, no leak in etcd")
+    assert result.limit.endswith("one leader, no leak of over 9 MiB an hour in etcd")
     assert "the API server on any host" in evaluate_phase(build_long_soak(lambda _: None)).findings[0].text

@@ -10,7 +10,6 @@ from stressor.base.model.outcomes import Verdict
 from stressor.base.model.plans import DEFAULT_OBJECTIVE
 from stressor.engine.journal.records import RecordKind
 from stressor.measure.registry import evaluate_phase
-from stressor.measure.report.results.advice import choose_change
 from stressor.measure.report.results.capacity import select_fixes
 from stressor.measure.soak import trends
 from stressor.measure.workloads.base.analysis import Silence, find_invalid_reasons
@@ -19,11 +18,12 @@ from tests.measure.soak.test_leaks_and_pressure import build_long_soak
 from tests.measure.soak.test_probe_drift import build_probed_soak
 from tests.support import soak_parts
 from tests.support.phase_evidence import build_series
-from tests.support.soak_nights import BYSTANDER, evaluate_night, plan_night
+from tests.support.soak_nights import BYSTANDER, evaluate_night, evaluate_parts, plan_night
 
 SEEDS = range(10_000, 10_100)
 """Tune the rules on other seeds."""
 STAGES = ("25%", "50%", "75%")
+FIVE_STAGES = ("10%", "20%", *STAGES)
 CONTEXT = frozenset({BYSTANDER})
 
 
@@ -32,31 +32,53 @@ def plan(tmp_path):
     return plan_night(tmp_path)
 
 
+def count_cleared(results):
+    return sum(result.verdict is Verdict.PASS and "no leak" in result.limit for result in results)
+
+
 def collect_codes(result, severity):
     return {finding.code for finding in result.findings if finding.severity is severity}
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("shares", [(), STAGES], ids=["one level", "stages"])
-def test_99_of_100_healthy_nights_pass(tmp_path, shares):
-    plan, passed = plan_night(tmp_path, shares), 0
-    for seed in SEEDS:
-        result = evaluate_night(plan, seed)
-        passed += result.verdict is Verdict.PASS and "no leak" in result.limit
-    print(f"{passed} healthy nights passed")
-    assert passed >= 99
+@pytest.mark.parametrize(
+    ("shares", "has_dip"),
+    [((), False), ((), True), (STAGES, False), (FIVE_STAGES, False)],
+    ids=["one level", "one dip", "three stages", "five stages"],
+)
+def test_98_of_100_healthy_nights_pass(tmp_path, shares, has_dip):
+    plan = plan_night(tmp_path, shares)
+    results = [evaluate_night(plan, seed, has_dip=has_dip) for seed in SEEDS]
+    passed, cleared = [item.verdict for item in results].count(Verdict.PASS), count_cleared(results)
+    print(f"{passed} healthy nights passed, {cleared} with no leak")
+    assert passed >= 98
+    assert cleared >= 95 or shares or has_dip
+
+
+@pytest.mark.slow
+def test_98_of_100_healthy_nights_in_parts_pass():
+    passed = sum(evaluate_parts(seed) == {Verdict.PASS} for seed in SEEDS)
+    leaks_passed = sum(evaluate_parts(seed, has_leak=True) == {Verdict.PASS} for seed in SEEDS)
+    print(f"{passed} healthy nights passed, and {leaks_passed} leaks")
+    assert passed >= 98 > leaks_passed
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_95_of_100_leaks_fail(plan):
+def test_i12_no_leak_with_a_dip_is_ruled_out(plan):
+    assert count_cleared(evaluate_night(plan, seed, has_leak=True, has_dip=True) for seed in SEEDS) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_97_of_100_leaks_fail(plan):
     failed = 0
     for seed in SEEDS:
         result = evaluate_night(plan, seed, has_leak=True)
         failed += result.verdict is Verdict.FAIL and collect_codes(result, Verdict.FAIL) == {"memory-leak"}
     print(f"{failed} leaks failed")
-    assert failed >= 95
+    assert failed >= 97
 
 
 @pytest.mark.slow
@@ -76,14 +98,13 @@ def test_leak_that_is_below_the_limit_in_each_stage_does_not_pass(tmp_path):
     assert "within 3 periods of constant load" in result.first_cause
 
 
-def test_i12_stages_under_two_hours_claim_no_check_for_slow_leaks(tmp_path):
-    plan = plan_night(tmp_path, ("10%", "20%", *STAGES))
-    result = evaluate_night(plan, 0)
-    assert "slow leaks not checked: that needs stages of 2h" in result.limit
-    (caveat,) = (finding for finding in result.findings if finding.code == Code.SOAK_STAGES_TOO_SHORT)
-    assert caveat.has_trait(Trait.CAVEAT)
-    steps = [step for step in plan.steps if step.phase == result.phase]
-    assert choose_change(caveat, result, steps).soak_for_s == 5 * 7200
+@pytest.mark.parametrize("shares", [STAGES, FIVE_STAGES])
+def test_i12_stages_of_a_night_rule_out_no_leak(tmp_path, shares):
+    result = evaluate_night(plan_night(tmp_path, shares), 0)
+    assert (result.verdict, count_cleared([result])) == (Verdict.PASS, 0)
+    assert [item.has_trait(Trait.CAVEAT) for item in result.findings if item.code == Code.SOAK_STAGES_TOO_SHORT] == [
+        True
+    ]
 
 
 def list_memory_facts(first_mib, last_mib, hold_s):
@@ -100,6 +121,16 @@ def test_leak_is_added_up_over_the_parts_of_a_resumed_soak(tmp_path, monkeypatch
     soak.run(soak_for="4h", end=soak_parts.CUT, after_s=7200, extra=list_memory_facts(500, 600, 7200))
     (result,) = soak.run("r1", extra=list_memory_facts(*second_mib, 7200)).phases
     assert collect_codes(result, Verdict.FAIL) == codes
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first_s", [3600, 23400])
+def test_i12_a_short_part_keeps_a_resumed_soak_from_ruling_out_a_leak(tmp_path, monkeypatch, first_s):
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
+    soak = soak_parts.ImitatedSoak(tmp_path)
+    soak.run(soak_for="7h30m", end=soak_parts.CUT, after_s=first_s, extra=list_memory_facts(500, 500, first_s))
+    (result,) = soak.run("r1", extra=list_memory_facts(500, 500, 27000 - first_s)).phases
+    assert (result.verdict, count_cleared([result])) == (Verdict.PASS, 0)
 
 
 @pytest.mark.slow
@@ -150,8 +181,9 @@ def test_election_and_outage_count_only_in_the_tested_cluster(host, counts):
         pytest.param(lambda part: 4000 if part < 0.1 else max(1000, 3000 * part), Verdict.FAIL, id="starts high"),
         pytest.param(lambda part: 4000 if 0.1 < part < 0.22 else max(1000, 3000 * part), Verdict.FAIL, id="a backup"),
         pytest.param(lambda part: 1000 + 4000 * abs(part - 0.5), Verdict.UNKNOWN, id="busy evening and morning"),
-        pytest.param(lambda part: 1000 + 4000 * min(part, 0.6), Verdict.PASS, id="a cache fills"),
-        pytest.param(lambda part: 1000 if part < 0.9 else 3000, Verdict.PASS, id="one jump"),
+        pytest.param(lambda part: 1000 + 4000 * min(part, 0.6), Verdict.UNKNOWN, id="a cache doubles it"),
+        pytest.param(lambda part: 1000 + 1200 * min(part, 0.6), Verdict.PASS, id="a cache fills"),
+        pytest.param(lambda part: 1000 if part < 0.9 else 1900, Verdict.PASS, id="one jump"),
         pytest.param(lambda part: 1000 + 4000 * (part % 0.5), Verdict.UNKNOWN, id="a cycle"),
     ],
 )
@@ -167,10 +199,10 @@ def test_leak_is_found_although_a_short_interval_has_no_reading():
 
 
 def test_i12_short_report_names_the_checks_that_were_not_made():
-    memory, pressure = select_fixes([evaluate_phase(build_long_soak(lambda _: None, lambda _: None))])
+    memory, pressure, _ = select_fixes([evaluate_phase(build_long_soak(lambda _: None, lambda _: None))])
     assert "for memory leaks" in memory.problem
     assert "pressure trend is unknown" in pressure.problem
-    assert select_fixes([evaluate_phase(build_long_soak())]) == ()
+    assert len(select_fixes([evaluate_phase(build_long_soak())])) == 1
 
 
 @pytest.mark.parametrize(

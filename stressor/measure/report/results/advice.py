@@ -13,7 +13,7 @@ from stressor.base.common.lenient_json import get_number
 from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.results import Finding, PhaseResult
 from stressor.base.common.run_options import RunOptions
-from stressor.base.common.soak_results import MIN_SLOW_LEAK_HOLD_S
+from stressor.base.common.soak_results import LEAK_CHECK_HOLD_S
 from stressor.base.common.text import format_name_list
 from stressor.base.common.units import format_duration_literal
 from stressor.base.model.hosts import ExcludedNode, ExclusionReason
@@ -28,7 +28,6 @@ from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.report.results.next_step import read_run_options
 from stressor.measure.report.results.search.advice import advise_on_search
 from stressor.measure.soak.parts import list_node_changes
-from stressor.measure.soak.trends import MIN_LEAK_HOLD_S
 from stressor.measure.workloads.base.fio import is_out_of_space
 from stressor.measure.workloads.base.spec import Params
 
@@ -109,9 +108,8 @@ def choose_change(finding: Finding, phase: PhaseResult, steps: Sequence[Step]) -
     if phase.stages and not finding.has_trait(Trait.LONGER_HOLD):
         return None  # The shares set its levels, so --set cannot change them.
     if finding.code in (Code.SOAK_TOO_SHORT, Code.SOAK_STAGES_TOO_SHORT):
-        # Leaks are looked for under one load, so each step needs that time.
-        hold_s = MIN_SLOW_LEAK_HOLD_S if phase.stages else MIN_LEAK_HOLD_S
-        return PhaseChange(phase.phase, soak_for_s=hold_s * len(phase.stages or steps))
+        # Leaks are ruled out under one load. That much time for each of several would not fit into a night.
+        return None if phase.stages or len(steps) > 1 else PhaseChange(phase.phase, soak_for_s=LEAK_CHECK_HOLD_S)
     if finding.settings:
         return PhaseChange(phase.phase, finding.settings)
     if finding.has_trait(Trait.LONGER_HOLD):

@@ -439,9 +439,10 @@ def test_i12_scope_names_what_is_not_required():
     [
         (300, "", "Memory leaks were not checked: to check them, run readiness with --for 8h."),
         (1200, "", "Memory leaks were not checked: to check them, run readiness with --for 8h."),
-        (3600, "", "Slow memory leaks were not checked: to check them, run readiness with --for 8h."),
-        (9600, "memory-trend-unknown", "Some programs were not checked for memory leaks"),
-        (9600, "control-plane-not-watched", "The provider's control plane was not checked for memory leaks."),
+        (9600, "", "Memory leaks were not checked: to check them, run readiness with --for 8h."),
+        (21600, "memory-not-steady", "Memory leaks were not checked"),
+        (21600, "memory-trend-unknown", "Some programs were not checked for memory leaks"),
+        (21600, "control-plane-not-watched", "The provider's control plane was not checked for memory leaks."),
     ],
 )
 def test_i12_scope_names_the_leaks_that_were_not_checked(stage_s, code, scope):

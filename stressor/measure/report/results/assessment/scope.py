@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from stressor.base.common.codes import Code
-from stressor.base.common.soak_results import can_show_slow_leak
+from stressor.base.common.soak_results import can_rule_out_leak
 from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import Verdict
 from stressor.measure.report.results.assessment.evidence import Evidence
@@ -60,16 +60,15 @@ def _describe_unloaded_workers(evidence: Evidence, hold: Hold) -> Iterator[str]:
 
 
 def _describe_unchecked_leaks(evidence: Evidence) -> str:
-    subject = "Memory leaks"
     for phase in (entry.result for entry in evidence.answers):
-        if phase.soak is None or not phase.soak.loaded_s or phase.has_finding(Code.SOAK_TOO_SHORT):
+        lengths_s = [segment.length_s for segment in phase.soak.segments if segment.length_s] if phase.soak else []
+        if not lengths_s or not can_rule_out_leak(min(lengths_s)) or phase.has_finding(Code.SOAK_TOO_SHORT):
             continue
-        if not can_show_slow_leak(phase.soak.longest_s):
-            subject = "Slow memory leaks"
-        elif phase.has_finding(Code.MEMORY_TREND_UNKNOWN):
+        if phase.has_finding(Code.MEMORY_NOT_STEADY):
+            continue
+        if phase.has_finding(Code.MEMORY_TREND_UNKNOWN):
             return "Some programs were not checked for memory leaks, because their memory could not be read."
-        elif phase.has_finding(Code.CONTROL_PLANE_NOT_WATCHED):
+        if phase.has_finding(Code.CONTROL_PLANE_NOT_WATCHED):
             return "The provider's control plane was not checked for memory leaks."
-        else:
-            return ""
-    return f"{subject} were not checked: to check them, run readiness with --for 8h."
+        return ""
+    return "Memory leaks were not checked: to check them, run readiness with --for 8h."
