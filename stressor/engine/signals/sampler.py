@@ -25,9 +25,9 @@ from stressor.engine.signals.unknown import build_unknown_samples
 
 SCRAPE_DEADLINE_S = 1.0
 """A slower scrape counts as no response."""
-READYZ_DEADLINE_S = 6.0
+READYZ_DEADLINE_S = 3.5
 """/readyz reads from etcd, so on slow storage a ready server can take over a second. kubeadm's probe waits 15 s, but
-an answer after this time comes too late for the gate."""
+a request that is lost must leave time for another, before the gate goes stale after 6 s."""
 SCRAPE_PERIOD_S = 1.0
 """At most one request a second per endpoint (I10)."""
 METRICS_BYTES = 4_000_000

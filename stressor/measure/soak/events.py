@@ -48,7 +48,7 @@ _RESTART = Finding(
 )
 _NODE_RESTART = Finding(
     Verdict.FAIL,
-    "a kubelet, container runtime, scheduler or controller manager was restarted",
+    "etcd, a kubelet, a container runtime, a scheduler or a controller manager was restarted",
     "to find the cause, read its log with `journalctl` on that node, or with `kubectl logs --previous`",
     code=Code.NODE_PROGRAM_RESTARTED,
 )

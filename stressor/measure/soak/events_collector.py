@@ -157,7 +157,9 @@ class SoakEventCollector:
         api = ApiPoller(self.kube, self.clock, at_s, tested, hosts_by_label, record_sizes)
         ending = [part for part in step.parts if get_spec(part).has_ending_pods]
         churn_nodes = {node for part in ending for node in part.nodes[:MAX_SEARCHED_NODES]}
-        control_plane = frozenset(name for name, host in self.hosts.items() if Role.CONTROL_PLANE in host.roles)
+        control_plane = frozenset(
+            name for name, host in self.hosts.items() if host.roles & {Role.CONTROL_PLANE, Role.ETCD}
+        )
         nodes = NodeRecorder(frozenset(step.nodes), frozenset(churn_nodes), control_plane, record, self._ended_uids)
         polled = [self.hosts[name] for name in guarded if name in tested]
         hosts = HostPoller(polled, self.connect, self.clock, at_s, nodes)

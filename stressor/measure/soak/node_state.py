@@ -52,13 +52,18 @@ def list_restarts(previous: HostCounters | None, current: HostCounters) -> Itera
 
     The time is None if it has exited. Without `previous`, every daemon is yielded.
     """
-    for program in (*trends.NODE_PROGRAMS, *trends.CONTROLLER_PROGRAMS):
-        running = _find_daemons(current, program)
-        for name, earlier in (running if previous is None else _find_daemons(previous, program)).items():
-            if name not in running:
-                yield name, None
-            elif previous is None or running[name].identity != earlier.identity:
-                yield name, running[name].start_ticks
+    running, earlier = _find_watched_daemons(current), _find_watched_daemons(previous or current)
+    for name, process in earlier.items():
+        if name not in running:
+            yield name, None
+        elif previous is None or running[name].identity != process.identity:
+            yield name, running[name].start_ticks
+
+
+def _find_watched_daemons(counters: HostCounters) -> dict[str, ProcessCounters]:
+    """No program whose memory is read may hide a leak by restarting. API servers have their own check."""
+    programs = (*trends.NODE_PROGRAMS, *trends.CONTROLLER_PROGRAMS, trends.ETCD_PROGRAM)
+    return {name: process for program in programs for name, process in _find_daemons(counters, program).items()}
 
 
 @dataclass(slots=True)

@@ -172,6 +172,8 @@ MIN_LEAK_BYTES = 40 * 2**20
 a small process. The rest is for the noise of its readings."""
 WARM_UP_SHARE = 1 / 8
 """A fast warm-up must hide no leak, so the earlier rate of growth leaves out this first share of the time."""
+MAX_WARM_UP_S = 1200.0
+"""A doubling counts from after that share, or this time. A healthy process can double while its caches fill."""
 SETTLING_S = 3600.0
 """Our own choice: a new load may raise memory for this long. Events expire after an hour (--event-ttl)."""
 MIN_JOINED_INTERVALS = 4
@@ -192,8 +194,9 @@ MIN_FAST_LEAK_HOLD_S = LEAK_INTERVALS * 15.0
 """An API server's memory is read about every 10 s, and each interval needs a reading."""
 SETTLING_SHARE = 0.75
 """In a hold that is too short to settle, a healthy process can gain this share of its start as steadily as a leak."""
-STEADY_RATIO = 1.2
-"""Our own choice: only floors within this factor in the second half rule a leak out. A dip or a jump can hide one."""
+STEADY_RATIO, DIP_SHARE = 1.2, 0.1
+"""Our own choices. A jump or a dip can hide a leak, so only floors that stay within this factor in the second half,
+and never fall by this share, rule one out."""
 REPORTED_GROWTH_RATIO = 1.1
 """Our own choice: growth by this factor is reported, although it passes."""
 
@@ -246,7 +249,10 @@ class MemoryTrend:
     @property
     def is_steady(self) -> bool:
         late = self.floors[len(self.floors) // 2 :]
-        return not late or max(late) < max(STEADY_RATIO * min(late), min(late) + MIN_LEAK_BYTES)
+        if not late or max(late) - min(late) < MIN_LEAK_BYTES:
+            return True
+        largest_fall = max(1 - after / before for before, after in pairwise(late))
+        return max(late) < STEADY_RATIO * min(late) and largest_fall < DIP_SHARE
 
     @property
     def visible_bytes_per_h(self) -> float:
@@ -331,11 +337,13 @@ def _remove_jump(floors: Sequence[float], first: int, last: int) -> Sequence[flo
     return [*floors[:index], *(floor - largest_bytes + second_bytes for floor in floors[index:])]
 
 
-def _find_doubling(records: Sequence[tuple[float, float]], count: int) -> tuple[float, float] | None:
+def _find_doubling(records: Sequence[tuple[float, float]], hold_s: float) -> tuple[float, float] | None:
     """Intervals without a record are left out, so that a short hold or a gap hides nothing (I11)."""
-    floors = [min(size for _, size in part) for _, part in groupby(records, lambda record: int(record[0] * count))]
-    warm = max(floors[: int(WARM_UP_SHARE * len(floors)) + 1], default=0.0)
-    return (warm, max(floors)) if floors and max(floors) - warm >= _compute_fast_leak_bytes(warm) else None
+    parts = groupby(records, lambda record: int(record[0] * MAX_LEAK_INTERVALS))
+    floors = [min(size for _, size in part) for _, part in parts]
+    warm_up_s = min(WARM_UP_SHARE * hold_s, MAX_WARM_UP_S) if WARM_UP_SHARE * hold_s >= MIN_LEAK_INTERVAL_S else 0.0
+    start = max(floors[: round(MAX_LEAK_INTERVALS * warm_up_s / hold_s) + 1], default=0.0)
+    return (start, max(floors)) if floors and max(floors) - start >= _compute_fast_leak_bytes(start) else None
 
 
 def _compute_scatter_bytes(floors: Sequence[float], start: int, readings: Sequence[Sequence[float]]) -> float:
@@ -379,7 +387,9 @@ def measure_memory_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWi
         sixths = _compute_floors(records, LEAK_INTERVALS)
         floors = _compute_floors(records, count) or sixths
         trends.append(
-            MemoryTrend(*key, floors, sixths, len(records), held.length_s, doubling=_find_doubling(records, count))
+            MemoryTrend(
+                *key, floors, sixths, len(records), held.length_s, doubling=_find_doubling(records, held.length_s)
+            )
         )
     return tuple(trends)
 

@@ -112,6 +112,8 @@ def _list_value_outcomes(nightly: NightlyResult) -> Iterator[_CaseOutcome]:
         for judgement in phase.judgements:
             # A worse value has the case of its regression.
             if kind := _KINDS_BY_OUTCOME.get(judgement.outcome):
+                if nightly.passes_early_times and judgement.is_too_early:
+                    kind = "skipped"
                 detail = judgement.reason or f"within {verdict_render.format_bound(judgement)}"
                 message = ": ".join(filter(None, (verdict_render.format_change(phase.run, judgement), detail)))
                 yield _CaseOutcome(phase.format_name(judgement), kind, message)

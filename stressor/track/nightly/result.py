@@ -110,6 +110,10 @@ class NightlyResult:
         return self.history.is_learning and not self.problem
 
     @property
+    def passes_early_times(self) -> bool:
+        return self.pass_while_learning and self.history.lacks_only_variation
+
+    @property
     def is_suspect_refuted(self) -> bool:
         """Whether the rerun has shown every suspected value not to be worse."""
         return {check.outcome for check in self.rerun_checks.values()} == {RerunOutcome.REFUTED}
@@ -262,7 +266,7 @@ def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
     yield from verdict_render.render_reasons(nightly.history, describe_rerun_checks(nightly))
     if nightly.is_learning and not nightly.pass_while_learning:
         yield from format_item("use --pass-while-learning to exit 0 on the first night")
-    if nightly.history.lacks_only_variation and nightly.pass_while_learning:
+    if nightly.passes_early_times:
         yield from format_item("some times cannot be told yet, which --pass-while-learning lets pass")
     if suggest_next_command(nightly):
         yield from format_next_step(NextStep(suggest_next_command(nightly)))

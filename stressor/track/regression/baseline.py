@@ -39,7 +39,8 @@ class Baseline(NamedTuple):
         return Baseline(levels, tuple(filter(is_alike, self.waiting)), tuple(filter(is_alike, self.latest)))
 
     def add_level(self, *runs: PhaseRun) -> Baseline:
-        return Baseline((*self.levels, runs), (), runs[1 - MEDIAN_RUNS :])
+        """The latest runs stay: an open regression's median needs them."""
+        return Baseline((*self.levels, runs), (), self.latest).add_latest(runs[-1])
 
     def add_latest(self, run: PhaseRun) -> Baseline:
         return self._replace(latest=(*self.latest, run)[1 - MEDIAN_RUNS :])

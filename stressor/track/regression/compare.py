@@ -97,7 +97,7 @@ def _end_baselines_at(baselines: Baselines, old: PhaseRun, new: PhaseRun) -> Bas
     for key, baseline in baselines.items():
         if has_value(old, key) and baseline.runs[-1] is not old:
             # A itself stood out from its history, which then gives only the variation.
-            ended[key] = baseline.add_level(old)
+            ended[key] = baseline._replace(latest=()).add_level(old)
         elif has_value(old, key) or has_value(new, key):
             ended[key] = baseline
     return ended

@@ -84,13 +84,13 @@ class Judgement(NamedTuple):
 class PhaseJudgement:
     """`series_break` says why the run, or one of its values, has no earlier one that was measured alike.
 
-    `missing_since` has the position of the first run in a row that lacked a value. Its key None is the whole phase.
+    `missing_since` has the position of the first run in a row that lacked a value.
     """
 
     run: PhaseRun
     judgements: tuple[Judgement, ...]
     series_break: str = ""
-    missing_since: Mapping[MetricKey | None, int] = frozendict()
+    missing_since: Mapping[MetricKey, int] = frozendict()
 
     def select(self, outcome: Outcome) -> list[Judgement]:
         return [judgement for judgement in self.judgements if judgement.outcome is outcome]
@@ -145,8 +145,11 @@ class Judge:
         names = {_remove_condition(key.name) for key in run.measurements}
         # A run that loses evidence must not pass more easily than one that has it (I11). But another host may have
         # measured it, a ramp runs other levels each time, and a ratio lacks only with its parts.
-        lost = [key for key in baselines if key.source != FUNCTIONS_SOURCE and _remove_condition(key.name) not in names]
-        lost = [key for key in lost if not find_metric(run.phase.kind, key.name).ratio_of]
+        lost = []
+        for key in baselines:
+            if key.source != FUNCTIONS_SOURCE and _remove_condition(key.name) not in names:
+                metric = find_metric(run.phase.kind, key.name)
+                lost += [] if metric.ratio_of or metric.is_optional else [key]
         requested = self.selected or {*self.rules.worse, *self.rules.precision}
         keys = []
         for key in (*run.measurements, *lost):

@@ -135,7 +135,7 @@ class MetricTracker:
         # A ratio that rose only because its divisor fell is skipped, but it was measured.
         if is_left_out or (judgement.outcome is Outcome.SKIPPED and judgement.bounds is None):
             return _leave_undecided(regression, f"the run did not measure {next(iter(regression.metrics))}")
-        if judgement.outcome is not Outcome.NOT_WORSE:
+        if judgement.outcome is not Outcome.NOT_WORSE or _keeps_much_of_loss(judgement, regression):
             return replace(regression, first_good=None)
         if regression.first_good is None:
             return replace(regression, first_good=run.position)
@@ -153,16 +153,28 @@ class MetricTracker:
         return replace(regression, status=ChangeStatus.CONFIRMED, reason="", was_confirmed=True, first_good=None)
 
 
+def _keeps_much_of_loss(judgement: Judgement, regression: Regression) -> bool:
+    """On a noisy cluster, a regression that lasts has many runs inside the bound. They show no recovery (I12)."""
+    (first,) = regression.metrics.values()
+    value, bounds = judgement.value, judgement.bounds
+    if value is None or bounds is None or first.value is None or not bounds.is_step_worse(value, judgement.metric):
+        return False
+    return abs(value - bounds.level) > abs(first.value - bounds.level) / 3
+
+
 def _leave_undecided(regression: Regression, reason: str) -> Regression:
     return replace(regression, status=ChangeStatus.UNDECIDED, reason=reason, first_good=None)
 
 
 @dataclass(slots=True)
 class PhaseTracker:
+    """`previous` is the last valid run. `incomplete` has the positions of those that lacked a value."""
+
     judge: Judge
     metrics: dict[MetricKey, MetricTracker] = field(default_factory=dict)
     previous: PhaseRun | None = None
-    _missing_since: Mapping[MetricKey | None, int] = frozendict()
+    incomplete: frozenset[int] = frozenset()
+    _missing_since: Mapping[MetricKey, int] = frozendict()
 
     @property
     def baselines(self) -> Baselines:
@@ -184,23 +196,28 @@ class PhaseTracker:
                 self.metrics[judgement.key] = MetricTracker(self.judge, judgement.key)
             self.metrics[judgement.key].add_judgement(result, judgement, may_improve=may_improve)
         self.previous = run
-        return self._add_missing(result, [judgement.key for judgement in result.judgements if judgement.is_missing])
+        return self._record_missing(result)
 
     def skip_run(self, position: int) -> PhaseJudgement | None:
-        """Return the phase as one that cannot be told, if it has a baseline."""
-        if self.previous is None or not self.baselines:
+        """Return what cannot be told because the run left out the phase."""
+        if self.previous is None:
             return None
-        phase = replace(self.previous.phase, invalid_reason="the run left out this phase")
+        reason = f"the run left out the phase {self.previous.phase.phase}"
         for tracker in self.metrics.values():
-            tracker.leave_undecided(f"the run left out the phase {phase.phase}")
+            tracker.leave_undecided(reason)
+        phase = replace(self.previous.phase, measurements=(), profiles=())
         run = replace(self.previous, position=position, phase=phase, measurements={}, values={})
-        return self._add_missing(PhaseJudgement(run, ()), [None])
+        judgements = self.judge.judge_run(self.baselines, run, self.previous).judgements
+        missing = tuple(judgement._replace(reason=reason) for judgement in judgements if judgement.is_missing)
+        return self._record_missing(PhaseJudgement(run, missing))
 
-    def _add_missing(self, result: PhaseJudgement, keys: Iterable[MetricKey | None]) -> PhaseJudgement:
-        since = {key: self._missing_since.get(key, result.run.position) for key in keys}
-        # What was missing before the phase was left out may still be when it returns.
-        self._missing_since = {**self._missing_since, **since} if None in since else since
-        return replace(result, missing_since=since) if since else result
+    def _record_missing(self, result: PhaseJudgement) -> PhaseJudgement:
+        position, keys = result.run.position, [judgement.key for judgement in result.judgements if judgement.is_missing]
+        self._missing_since = {key: self._missing_since.get(key, position) for key in keys}
+        if not keys:
+            return result
+        self.incomplete |= {position}
+        return replace(result, missing_since=self._missing_since)
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,6 +229,7 @@ class Night:
     regressions: tuple[Regression, ...]
     outliers: tuple[Regression, ...]
     baselines: Mapping[str, Baselines]
+    incomplete: Mapping[str, frozenset[int]]
 
 
 def replay_history(judge: Judge, runs: Sequence[Mapping[str, PhaseRun]]) -> Iterator[Night]:
@@ -231,7 +249,8 @@ def replay_history(judge: Judge, runs: Sequence[Mapping[str, PhaseRun]]) -> Iter
                 if metric.suspect is not None and metric.suspect.first_after == position:
                     regressions.append(metric.suspect)
         baselines = {name: tracker.baselines for name, tracker in trackers.items()}
-        yield Night(position, tuple(results), tuple(regressions), tuple(outliers), baselines)
+        incomplete = {name: tracker.incomplete for name, tracker in trackers.items()}
+        yield Night(position, tuple(results), tuple(regressions), tuple(outliers), baselines, incomplete)
 
 
 def group_regressions(regressions: Iterable[Regression]) -> list[Regression]:

@@ -8,7 +8,13 @@ from stressor.base.stats.changepoint import ChangePoint, ChangeStatus
 from stressor.measure.workloads.base.metric import Evidence
 from stressor.track.history.model import StoredRun
 from stressor.track.history.run_diff import RunDiff
-from stressor.track.regression.ack_matching import Ack, UnmatchedAck, explain_mismatch, find_acknowledged
+from stressor.track.regression.ack_matching import (
+    ACK_TOLERANCE_RUNS,
+    Ack,
+    UnmatchedAck,
+    explain_mismatch,
+    find_acknowledged,
+)
 from stressor.track.regression.judge import Outcome, PhaseJudgement
 from stressor.track.regression.model import MetricSeries
 from stressor.track.regression.tracking import Night, Regression, group_regressions
@@ -93,11 +99,11 @@ def conclude_night(
     run_names = [run.run for run in runs] if acks else []
     # The ack that expires last wins.
     for ack in sorted(acks, key=lambda ack: ack.until_s):
-        covered = _find_covered(ack, run_names, regressions, outliers)
+        covered = _find_covered(ack, run_names, regressions, outliers, night.incomplete)
         regressions = [replace(item, ack=ack) if item in covered else item for item in regressions]
         covers_missing = any(_accept_missing(ack, run_names, phase) is not phase for phase in night.phases)
         if runs[-1].started_unix_s < ack.until_s:
-            phases = tuple(filter(None, (_accept_missing(ack, run_names, phase) for phase in phases)))
+            phases = tuple(_accept_missing(ack, run_names, phase) for phase in phases)
         if not covered and not covers_missing:
             has_phase = ack.metric.partition("/")[0] in _iter_phase_names(runs)
             unmatched.append(explain_mismatch(ack, run_names, has_metric=has_phase))
@@ -114,26 +120,33 @@ def conclude_night(
 
 
 def _find_covered(
-    ack: Ack, run_names: Sequence[str], regressions: Sequence[Regression], outliers: Sequence[Regression]
+    ack: Ack,
+    run_names: Sequence[str],
+    regressions: Sequence[Regression],
+    outliers: Sequence[Regression],
+    incomplete: Mapping[str, frozenset[int]],
 ) -> list[Regression]:
     """An ack covers what got worse in its phase with its run, and the nearest regression of its own metric."""
     phase = ack.metric.partition("/")[0]
+    if ack.run not in run_names:
+        return []
+    position = run_names.index(ack.run)
+    # The ack of a run that lacked something may mean only that, so it reaches no later run.
+    last = position if position in incomplete.get(phase, ()) else position + ACK_TOLERANCE_RUNS
     # A suspect that has cleared counts too, so that its ack cannot pass on to a regression of the next nights.
-    in_phase = [item for item in (*regressions, *outliers) if item.phase == phase]
+    in_phase = [item for item in (*regressions, *outliers) if item.phase == phase and item.first_after <= last]
     named = [item for item in in_phase if ack.metric in (phase, *item.metrics)]
     of_run = [item for item in in_phase if item.first.run.run == ack.run]
     nearest = [find_acknowledged(ack, run_names, candidates) for candidates in (named, of_run)]
     return [item for item in regressions if item in nearest]
 
 
-def _accept_missing(ack: Ack, run_names: Sequence[str], phase: PhaseJudgement) -> PhaseJudgement | None:
-    """Skip what the ack names, if no run has had it since the ack's. Return None if that is the whole phase."""
+def _accept_missing(ack: Ack, run_names: Sequence[str], phase: PhaseJudgement) -> PhaseJudgement:
+    """Skip what the ack names, if no run has had it since the ack's."""
     if not phase.missing_since or ack.run not in run_names:
         return phase
     name = phase.run.phase.phase
     missing = {key for key, position in phase.missing_since.items() if position <= run_names.index(ack.run)}
-    if None in missing and ack.metric == name:
-        return None
     accepted = [
         item for item in phase.judgements if item.key in missing and ack.metric in (name, phase.format_name(item))
     ]

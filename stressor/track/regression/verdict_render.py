@@ -184,8 +184,7 @@ def list_rows(verdict: HistoryVerdict) -> Iterator[Row]:
     yield from (("CHANGED", text) for text in describe_lasting_changes(verdict))
     yield from list_scope_rows(verdict.phases)
     for phase in verdict.phases:
-        unknown = {None, *(judgement.key for judgement in phase.select(Outcome.UNKNOWN))}
-        since = [position for key, position in phase.missing_since.items() if key in unknown]
+        since = [phase.missing_since[item.key] for item in phase.judgements if item.is_missing]
         # One night may lose a value by accident. What stays missing may have been given up.
         if since and min(since) < phase.run.position:
             text = f"{phase.run.phase.phase}, in part or whole, since run {verdict.runs[max(since)].run}"

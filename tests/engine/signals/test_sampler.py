@@ -81,7 +81,7 @@ def test_readyz_is_polled_every_second_while_unready_or_silent() -> None:
         (200, 2.5, [(10.0, None), (11.0, None), (12.5, 1.0)]),
         (500, 0.5, [(10.0, 0.0)]),
         (500, 2.5, [(10.0, None), (11.0, None)]),
-        (200, 7.0, [(10.0 + second, None) for second in range(6)]),
+        (200, 7.0, [(10.0 + second, None) for second in range(3)]),
     ],
 )
 def test_a_late_200_counts_when_it_arrives_and_a_late_failure_is_silence(status, took_s, readings) -> None:

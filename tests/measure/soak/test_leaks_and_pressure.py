@@ -76,6 +76,8 @@ def test_other_growth_is_no_leak(mib: Curve, notes: str) -> None:
     [
         pytest.param(lambda part: 330 if part < 0.8 else 700, id="one jump"),
         pytest.param(lambda part: 330 + 1670 * part - 900 * (0.5 < part < 0.7), id="one dip"),
+        pytest.param(lambda part: 1000 + 1200 * part, id="barely"),
+        pytest.param(lambda part: min(2000, 330 + 6680 * part), id="early"),
         pytest.param(lambda part: 100 + 1600 * (part % 0.83), id="a restart"),
         pytest.param(lambda part: None if 0.3 < part < 0.7 else 330 + 900 * part, id="a gap"),
     ],
@@ -97,6 +99,11 @@ def test_i12_a_process_that_doubled_never_passes(mib: Curve, hold_s: int) -> Non
 def test_steady_growth_above_either_bound_is_a_leak(mib: Curve) -> None:
     result = evaluate_phase(build_long_soak(mib, hold_s=7200))
     assert (result.verdict, result.bottleneck) == (Verdict.FAIL, "memory of the API server on n2")
+
+
+def test_i12_a_dip_that_cancels_a_leak_rules_out_none() -> None:
+    result = evaluate_phase(build_long_soak(lambda part: 330 + 330 * part - 80 * (part > 0.8), hold_s=NIGHT_S))
+    assert result.verdict is not Verdict.PASS or result.has_finding("memory-not-steady")
 
 
 def test_steady_growth_that_varies_too_much_is_unknown() -> None:

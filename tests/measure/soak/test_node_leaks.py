@@ -162,9 +162,9 @@ def test_failures_while_every_host_is_silent_are_not_the_services(silent_hosts, 
     assert len(list(report_failing_services(phase))) == is_failure
 
 
-@pytest.mark.parametrize("name", ["kube-scheduler", "kube-controller"])
+@pytest.mark.parametrize("name", ["kube-scheduler", "kube-controller", "etcd"])
 @pytest.mark.parametrize(("later", "verdict"), [((9, -500), Verdict.PASS), ((90, 90), Verdict.FAIL)])
-def test_restart_of_a_scheduler_or_controller_manager_fails(soak, name, later, verdict):
+def test_restart_of_a_control_plane_program_fails(soak, name, later, verdict):
     soak.logs["cp"] = [describe_process(name, 9, -500)]
     soak.run_until(100)
     soak.logs["cp"] = [describe_process(name, *later)]

@@ -6,6 +6,7 @@ import pytest
 
 from stressor.base.common.results import Measurement
 from stressor.track.history.model import StoredMeasurement
+from stressor.track.nightly.render import render_nightly_junit
 from stressor.track.regression.ack_matching import Ack
 from stressor.track.regression.overrides import DEFAULT_RULES
 from stressor.track.regression.stored import judge_history
@@ -169,3 +170,17 @@ def test_pass_while_learning_covers_only_times_that_cannot_be_told(factors, exit
     first, second = simulate_values(0, 2, 0.0)
     result = replay_nights([first, scale_values(second, factors)])[-1]
     assert (result.exit_code, replace(result, pass_while_learning=False).exit_code) == (exit_code, 6)
+    assert ("<error" in render_nightly_junit(result)) is bool(exit_code)
+
+
+def test_a_regression_that_only_the_median_shows_stays_open():
+    noisy = [build_night(0, {START_TIME: value}) for value in (1.0, 3.0, 1.7) * 10]
+    lasting = [build_night(0, {START_TIME: value}) for value in (4.5,) * 8 + (3.5,) * 8]
+    assert list_exit_codes(noisy + lasting + noisy[:1] * 2)[33:] == [8] * 14 + [0]
+
+
+@pytest.mark.parametrize("missing_nights", [2, 15])
+def test_the_ack_of_a_missing_phase_hides_no_later_regression(missing_nights):
+    without = replace(HEALTHY, phases=HEALTHY.phases[:2])
+    nights = [HEALTHY] * 12 + [without] * missing_nights + [scale_night({ALLOCATION: 3})] * 2
+    assert list_exit_codes(nights, [Ack("pod-work", "r12", "paused", 1e12)])[-3:] == [0, 6, 8]

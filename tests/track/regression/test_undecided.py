@@ -156,3 +156,15 @@ def test_json_calls_an_undecided_regression_undecided_with_and_without_an_ack(st
     (known,) = verdict_to_dict(judge_history(store, last, DEFAULT_RULES, ACKS))["known"]
     for change in (reported, known["change"]):
         assert (change["standing"], change["resolved_by"]) == ("undecided", None)
+
+
+def test_one_search_that_held_its_ceiling_leaves_nothing_missing():
+    nights = [search(GOOD)] * 12 + [search(GOOD, ended_by=SearchLimit.CEILING, p50_s=0.01)] + [search(GOOD)] * 2
+    assert list_exit_codes(nights)[12:] == [0] * 3
+
+
+@pytest.mark.parametrize(("acks", "outcome"), [([], "unknown"), ([GIVEN_UP], "skipped")])
+def test_i12_json_names_a_phase_that_was_left_out(store, acks, outcome):
+    last = save_runs(store, [measure(GOOD)] * 14 + [WITHOUT_PHASE])[-1]
+    outcomes = verdict_to_dict(judge_history(store, last, DEFAULT_RULES, acks))["outcomes"]
+    assert {item["metric"]: item["outcome"] for item in outcomes}[METRIC] == outcome

@@ -52,7 +52,7 @@ WRITE_LIMIT_S = 1.0
 longer than the clients' timeout."""
 _WRITE_VERBS = (ApiVerb.CREATE, ApiVerb.DELETE)
 _RATE_ADVICE = "add API servers, give etcd faster disks, or reduce the clients that list and watch"
-KNEE_RATE = Metric("knee_per_s", LOWER, TIME, decides=True)
+KNEE_RATE = Metric("knee_per_s", LOWER, TIME, decides=True, is_optional=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -67,6 +67,8 @@ class Metric:
     """The component whose allocation profile shows where this count grew."""
     ratio_of: tuple[Metric, Metric] | None = None
     """Regression detection divides the first by the second, which a slow machine raises about as much."""
+    is_optional: bool = False
+    """Whether a healthy run can lack it, as one without a knee does."""
 
     def has_name(self, name: str) -> bool:
         """Return whether a measurement is of this metric. A condition, such as "at 2 cores: ", may come first."""
@@ -79,7 +81,7 @@ class Metric:
 
 CAPACITY = Metric("capacity_{unit}", LOWER, MetricType(Evidence.OTHER, 0.1), "capacity", decides=True)
 """The capacity of a phase of any kind."""
-CEILING_LATENCY = Metric("at the ceiling: probe_p50_s", HIGHER, PERCENTILE, decides=True)
+CEILING_LATENCY = Metric("at the ceiling: probe_p50_s", HIGHER, PERCENTILE, decides=True, is_optional=True)
 """The latency of a search that held its ceiling. Its answer could not show that the cluster became slower."""
 
 

@@ -59,7 +59,9 @@ def find_flaps(ready: SignalSeries) -> tuple[ReadinessFlap, ...]:
         if not is_ready:
             timeouts = polls.count(None)
             until_s = ready.at_s[end] if end < len(values) else None
-            flaps.append(ReadinessFlap(ready.source, ready.at_s[first], until_s, len(polls) - timeouts, timeouts))
+            # The polls of one long wait are reported together, when it ends. Each stands for a second.
+            from_s = min(at_s - poll for poll, at_s in enumerate(ready.at_s[first:end]))
+            flaps.append(ReadinessFlap(ready.source, from_s, until_s, len(polls) - timeouts, timeouts))
     return tuple(flaps)
 
 

@@ -25,7 +25,7 @@ from stressor.measure.workloads.base.metric import HIGHER, LOWER, OTHER, PERCENT
 _HINGE_SEED = 1
 """Fixed, so that a journal always gives the same interval."""
 _Outcomes = Mapping[str, Knee | NoKnee | None]
-KNEE_CORES = Metric("knee_cores", LOWER, OTHER, decides=True)
+KNEE_CORES = Metric("knee_cores", LOWER, OTHER, decides=True, is_optional=True)
 READYZ_MEDIAN = Metric("apiserver_readyz_p50_s", HIGHER, PERCENTILE, decides=True)
 
 

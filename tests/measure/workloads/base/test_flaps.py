@@ -36,3 +36,8 @@ def test_flaps_are_separate_and_selected_by_start_time() -> None:
     all_flaps = find_flaps(build_ready_series(0, 1, 0, 0, 1, 0, 1))
     assert [flap.from_s for flap in all_flaps] == [0.0, 2.0, 5.0]
     assert [flap.from_s for flap in select_flaps_started_in(all_flaps, [TimeWindow(1.0, 3.0)])] == [2.0]
+
+
+def test_polls_that_are_reported_together_count_a_second_each() -> None:
+    ready = SignalSeries("apiserver_ready", "n1", 2.0, (0.0, 4.25, 4.25, 4.25, 4.25), (1.0, None, None, None, 1.0))
+    assert [flap.length_s for flap in find_flaps(ready)] == [2.0]
