@@ -242,6 +242,10 @@ while sleep 0.5; do
 done
 """
 
+# Go's runtime wakes every 20 microseconds while a program is busy, and each timer is costly in a virtual machine. This
+# halves the context switches of the nodes, which share the machine's cores. Containers inherit it.
+_TIMER_SLACK = "[Service]\nTimerSlackNSec=1ms\n"
+
 _RUNTIME_UNIT = "containerd.service"
 """The unit name in Debian's package."""
 
@@ -346,6 +350,8 @@ def _list_node_files(
         HostFile("etc/containerd/config.toml", containerd),
         HostFile("etc/cni/net.d/10-stressor.conflist", render_cni_config(host, profile)),
     ]
+    for unit in dict.fromkeys((layout.runtime_unit, layout.kubelet_unit)):
+        files.append(HostFile(f"etc/systemd/system/{unit}.d/timer-slack.conf", _TIMER_SLACK))
     if profile.pod_start_s:
         plugin = _SLOW_BRIDGE_SCRIPT.format(pod_start_s=profile.pod_start_s)
         files.append(HostFile(f"usr/lib/cni/{_SLOW_BRIDGE}", plugin, 0o755))
