@@ -38,6 +38,8 @@ MAX_EVENTS_PER_CAUSE = 50
 """Per step, cause, scope and tested host, so that a flood of harmless events never displaces one that counts."""
 FINAL_ATTEMPTS, RETRY_DELAY_S = 3, 2.0
 """No later poll covers the last one, so it is retried."""
+MAX_TURN_S = 5.0
+"""Between the logins of one poll: the time that a pod may take to start."""
 FIRST_LIMITS_AFTER_S = 120.0
 """Of the hold, or half of a shorter one. A closed connection stays in the conntrack table for this long."""
 
@@ -101,6 +103,7 @@ class SoakEventCollector:
     soak_kinds: frozenset[str]
     _polls: _StepPolls | None = field(default=None, init=False)
     _stopped: threading.Event = field(default_factory=threading.Event, init=False)
+    _has_load_ended: threading.Event = field(default_factory=threading.Event, init=False)
     _ended_uids: dict[str, set[str]] = field(default_factory=dict, init=False)
 
     def add_ended_pod(self, node: str, uid: str) -> None:
@@ -110,6 +113,8 @@ class SoakEventCollector:
     def observe_event(self, state: RunState, event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
         if self._polls is not None and self._polls.reads_limits:
             _schedule_limits(self._polls, state, event.at_s)
+        if state.stop is not None or state.stage not in LOAD_STAGES:
+            self._has_load_ended.set()
         if state.stop is not None:
             # From here on, polls start no login or request that could compete with the kill.
             self._stopped.set()
@@ -162,8 +167,11 @@ class SoakEventCollector:
         )
         nodes = NodeRecorder(frozenset(step.nodes), frozenset(churn_nodes), control_plane, record, self._ended_uids)
         polled = [self.hosts[name] for name in guarded if name in tested]
-        hosts = HostPoller(polled, self.connect, self.clock, at_s, nodes)
         host_period_s = compute_poll_period_s(step.hold_s, len(polled), has_churn=bool(churn_nodes))
+        # A need times every pod start. Logins to all hosts at once delay one, where nodes share a hypervisor's cores.
+        turn_s = min(MAX_TURN_S, host_period_s / 2 / len(polled)) if holds_need(step.params) else 0.0
+        has_ended = self._has_load_ended = threading.Event()
+        hosts = HostPoller(polled, self.connect, self.clock, at_s, nodes, lambda count: has_ended.wait(count * turn_s))
         return _StepPolls(
             api=_PollRunner(api.poll, partial(record, model.API_POLL_TOPIC), model.POLL_PERIOD_S),
             hosts=_PollRunner(hosts.poll, partial(record, model.HOST_POLL_TOPIC), host_period_s),

@@ -72,13 +72,17 @@ class _HostReading:
 
 @dataclass(slots=True)
 class HostPoller:
-    """Compares each host with its last reading. Counters and start times persist, so a poll covers failed ones."""
+    """Compares each host with its last reading. Counters and start times persist, so a poll covers failed ones.
+
+    After the first poll, `wait_turns` comes before each login, and takes the number of other hosts to wait for.
+    """
 
     hosts: Sequence[Host]
     connect: Callable[[Host], Remote]
     clock: Clock
     started_s: float
     nodes: NodeRecorder = field(default_factory=NodeRecorder)
+    wait_turns: Callable[[int], object] = lambda _count: None
     _readings: dict[str, _HostReading] = field(default_factory=dict, init=False)
     _explained_counts: dict[str, int] = field(default_factory=dict, init=False)
     _has_polled: bool = field(default=False, init=False)
@@ -116,17 +120,19 @@ class HostPoller:
         answers: dict[str, _HostReading | str] = {}
         finished = threading.Semaphore(0)
 
-        def read_group(hosts: Sequence[Host]) -> None:
+        def read_group(first: int) -> None:
             try:
-                for host in hosts:
+                for place in range(first, len(self.hosts), MAX_LOGINS):
+                    if self._has_polled:
+                        self.wait_turns(first if place == first else MAX_LOGINS)
                     if not is_cancelled():
-                        answers[host.name] = self._read_host(host)
+                        answers[self.hosts[place].name] = self._read_host(self.hosts[place])
             finally:
                 finished.release()
 
         thread_count = 0
         for first in range(min(MAX_LOGINS, len(self.hosts))):
-            thread_count += try_start_thread(partial(read_group, self.hosts[first::MAX_LOGINS]), "soak-host")
+            thread_count += try_start_thread(partial(read_group, first), "soak-host")
         for _ in range(thread_count):
             finished.acquire()
         return answers
