@@ -11,7 +11,7 @@ phases:
   - name: soak
     kind: soak
     placement: {role: worker, avoid_etcd: true, max_count: 60}  # of more workers, these are a sample
-    warm_up: 5s
+    warm_up: 20s             # the loads start their pods and fill their memory, which delays other pods' starts
     hold: 5m                 # one window of Kubernetes' SLOs
     cool_down: 20s           # long enough to see latency return to the baseline
     deadline: 7m
