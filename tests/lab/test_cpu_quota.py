@@ -34,8 +34,8 @@ def test_longer_period_keeps_the_share(tmp_path, expected):
     assert {name: (tmp_path / name).read_text() for name in expected} == expected
 
 
-@pytest.mark.parametrize(("name", "weight"), [("cpu.shares", "128"), ("cpu.weight", "12")])
-def test_worker_gets_an_eighth_of_the_default_weight(tmp_path, name, weight):
+@pytest.mark.parametrize(("name", "weight"), [("cpu.shares", "512"), ("cpu.weight", "50")])
+def test_worker_gets_half_of_the_default_weight(tmp_path, name, weight):
     cpu_quota.lower_worker_weight((create_files(tmp_path, name),))
     assert [(file.name, file.read_text()) for file in tmp_path.iterdir()] == [(name, weight)]
 
