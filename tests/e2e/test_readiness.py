@@ -108,7 +108,7 @@ def test_a_planted_fault_is_named_first(stock_lab, tmp_path, fault, needs, codes
 def test_loads_that_pass_alone_are_not_ready_together(stock_lab, tmp_path):
     """The held pods and the new ones share a node's addresses."""
     plant(stock_lab, "addresses", "worker-a", "--limit", "10")
-    many_pods, many_starts = "pods: [{count: 12, cpu: 10m}]\n", "pod_starts_per_s: 0.4\n"
+    many_pods, many_starts = "pods: [{count: 12, cpu: 10m}]\n", "pod_starts_per_s: 0.3\n"
     for alone in (many_pods + "pod_starts_per_s: 0.05\n", "pods: [{count: 2, cpu: 10m}]\n" + many_starts):
         assert run_readiness(stock_lab, tmp_path, alone, "--for", "1m")["phases"][0]["verdict"] == "pass"
     together = run_readiness(stock_lab, tmp_path, many_pods + many_starts, "--for", "1m")

@@ -11,6 +11,7 @@ from stressor.measure.soak.kernel_limits import KERNEL_LIMITS_TOPIC, LimitUsage
 from stressor.measure.workloads.base.leftovers import (
     LEFTOVERS_TOPIC,
     MIN_AGE_S,
+    MIN_HOLD_S,
     MIN_READINGS,
     Leftover,
     LeftoverTracker,
@@ -32,7 +33,7 @@ def compute_poll_period_s(hold_s: float, host_count: int, *, has_churn: bool) ->
     """Return how often to poll the hosts. Only leaks and leftovers need more than the usual polls."""
     if hold_s >= trends.MIN_LEAK_HOLD_S:
         wanted_s = hold_s / READINGS_PER_HOLD
-    elif has_churn:
+    elif has_churn and hold_s >= MIN_HOLD_S:
         # On a busy node, a poll delays the pod starts that the soak times. So take only what the leftovers need.
         wanted_s = (hold_s - MIN_AGE_S) / MIN_READINGS
     else:

@@ -143,7 +143,7 @@ def evaluate_load(load: NeedLoad, hold: Hold, evidence: Evidence, blocking: Sequ
     if is_short:
         return Answer(Status.NOT_MEASURED, found, run, command)
     if not hold.is_complete:
-        return Answer(Status.NOT_MEASURED, f"{found}, but the hold ended early", run, command)
+        return Answer(Status.NOT_MEASURED, f"{found}, but not for a whole hold of five minutes", run, command)
     return Answer(Status.MET, found, run)
 
 
@@ -196,7 +196,7 @@ def evaluate_starts(hold: Hold, evidence: Evidence) -> Answer:
         found += f", typically {format_duration(starts.median_s)}"
     if 100 * starts.late <= starts.count:
         if not hold.is_complete:
-            return Answer(Status.NOT_MEASURED, f"{found}, but the hold ended early", run, command)
+            return Answer(Status.NOT_MEASURED, f"{found}, but not for a whole hold of five minutes", run, command)
         return Answer(Status.MET, found, run)
     # Among fewer than a hundred pods, one late pod neither shows 99% nor refutes it.
     if starts.late == 1:
