@@ -12,7 +12,7 @@ import pytest
 
 from stressor.lab.paths import IMAGE_REPOSITORY, PAUSE_TAG, SCRATCH_DIR, resolve_lab_paths
 from stressor.measure.registry import WORKLOADS
-from stressor.measure.workloads.base.start_metrics import RATIO_NUMERATORS
+from stressor.measure.workloads.base.start_metrics import KUBELET_CPU_RATIO, START_TIME_RATIO
 from stressor.track.history.service import load_run_from_journal
 from stressor.track.regression.series import list_phase_runs
 from tests.e2e.harness import LabHarness, wait_for
@@ -143,7 +143,7 @@ def test_a_short_fill_has_its_rate_the_cpu_figures_and_a_profile(user):
     folder = user.home / "state" / "runs" / report["run"]
     assert list((folder / "profiles" / "pod-fill").glob("kubelet-worker-a-*"))
     (phases,) = list_phase_runs([load_run_from_journal(folder / "journal.jsonl")])
-    assert {key.name for key in phases["pod-fill"].values} >= set(RATIO_NUMERATORS)
+    assert {key.name for key in phases["pod-fill"].values} >= {KUBELET_CPU_RATIO.name, START_TIME_RATIO.name}
 
 
 def test_a_soak_after_init_is_judged_on_writes_with_no_file_edited(user):

@@ -28,7 +28,10 @@ NO_QUORUM = {"flavour": "kubeadm", "by": "recover", "quorum_s": None}
 
 BAD_VALUES = {
     "Healthy clusters that ever exit 8": ("noisier", "failed", 6),
-    "Healthy nights that exit 0": ("noisier", "passed_nights", 7700),
+    "Healthy nights that exit 0": ("noisier", "passed_nights", 7500),
+    "Starts 3% slower each night, confirmed before they double": ("lab", "creep", 89),
+    "Doubled API latency, confirmed within five nights": ("lab", "latency_100", 89),
+    "The same, after one slow early night": ("lab", "latency_100_after_slow_night", 89),
     "Starts 20% slower, confirmed": ("quiet", "starts_20", 89),
     "Starts 50% slower, confirmed": ("lab", "starts_50", 89),
     "40% more allocation, confirmed": ("noisier", "allocation_40", 89),

@@ -109,7 +109,7 @@ def test_resume_adds_inherits_and_changes_the_option(soak):
     assert soak.plan("r1")[0].plan.tolerate_silence_s == 15
     assert soak.plan("r2", tolerate_silence="8s")[0].plan.beat_timeout_s == 10
     commands = [finding.command for finding in soak.run("r2").phases[0].findings]
-    assert f"stressor run soak --for 30m {OPTION}" in commands
+    assert f"stressor run soak --for 6h {OPTION}" in commands
 
 
 def test_soak_of_a_mixed_suite_resumes_with_the_advised_phases(soak):

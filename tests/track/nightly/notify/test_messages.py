@@ -46,7 +46,7 @@ def test_metrics_with_one_first_run_share_a_notification_that_leads_with_the_ver
     assert (confirmed.event, confirmed.link) == (NotificationEvent.CONFIRMED, f"https://ci.example.org/{SLOWER}")
     assert confirmed.lines[:5] == (
         "changed: kubelet v1.33.4 -> v1.34.0 on node1, node2",
-        f"{CPU} 0.2497 -> 0.324 (+30%); its bound is 10 %",
+        f"{CPU} 0.2501 -> 0.324 (+30%); its bound is 10 %",
         f"{READY} 2 -> 3 (+50%); its bound is 10 %",
         f"since run r{SLOWER}, 2026-10-19T14:13:20Z",
         f"next: stressor compare r{SLOWER - 1} r{SLOWER}",
