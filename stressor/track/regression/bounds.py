@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from stressor.base.stats.changepoint import WorseDirection
 from stressor.base.stats.edivisive import build_segment, compute_p_value
-from stressor.base.stats.prediction import Prediction, predict_next_value
+from stressor.base.stats.prediction import ASSUMED_WEIGHT, Prediction, predict_next_value
 from stressor.measure.workloads.base.metric import Evidence, Metric
 from stressor.track.regression.baseline import LEARNING_RUNS
 
@@ -77,7 +77,8 @@ def compute_bounds(levels: Sequence[Sequence[float]], metric: Metric, max_p: flo
         )
     else:
         prediction = predict_next_value(levels, metric.type.assumed_variation * max(map(abs, levels[-1])))
-    if metric.type.evidence is Evidence.TIME and not metric.ratio_of and not prediction.is_assumed:
+    is_mostly_measured = prediction.degrees_of_freedom > ASSUMED_WEIGHT
+    if metric.type.evidence is Evidence.TIME and not metric.ratio_of and is_mostly_measured:
         prediction = prediction._replace(error=TIME_MARGIN_FACTOR * prediction.error)
     level = math.exp(prediction.center) if is_logarithmic else prediction.center
 
