@@ -106,10 +106,10 @@ def _derive_measurements(
     kind: str, stored: Mapping[MetricKey, Measurement], search: SearchConditions | None
 ) -> list[Measurement]:
     values = {key.name: measurement.value for key, measurement in stored.items()}
-    derived = []
+    derived, load = [], "fill" if kind == "pod_rate" else "phase"
     for name, (numerator, divisor) in find_ratio_parts(kind, tuple(values)).items():
         if (value := values[numerator]) and (cpu_s := values[divisor]):
-            derived.append(Measurement(name, value / cpu_s, "two measurements of the phase"))
+            derived.append(Measurement(name, value / cpu_s, f"two measurements of the {load}"))
     if search is not None and search.ended_by is SearchLimit.CEILING and search.p50_s is not None:
         derived.append(Measurement(CEILING_LATENCY.name, search.p50_s, "the latency probe"))
     return derived

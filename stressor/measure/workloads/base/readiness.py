@@ -60,7 +60,7 @@ def find_flaps(ready: SignalSeries) -> tuple[ReadinessFlap, ...]:
             timeouts = polls.count(None)
             until_s = ready.at_s[end] if end < len(values) else None
             # The polls of one long wait are reported together, when it ends. Each stands for a second.
-            from_s = min(at_s - poll for poll, at_s in enumerate(ready.at_s[first:end]))
+            from_s = ready.at_s[first] - (ready.at_s[first:end].count(ready.at_s[first]) - 1)
             flaps.append(ReadinessFlap(ready.source, from_s, until_s, len(polls) - timeouts, timeouts))
     return tuple(flaps)
 
