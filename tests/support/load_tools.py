@@ -44,6 +44,8 @@ def unpack_load_image() -> Path:
                 layer.extractall(partial, filter="tar")
         for name in _MOUNT_POINTS:
             (partial / name).mkdir(exist_ok=True)
+        # A container runtime provides this file. Without a name server in it, lookups stay on the loopback.
+        (partial / "etc/resolv.conf").write_text("")
         with suppress(OSError):  # A parallel test was faster.
             partial.rename(root)
     return root
