@@ -10,7 +10,9 @@ from stressor.measure.workloads.base import leftovers
 from tests.measure.soak.test_events import HOSTS
 
 
-@pytest.mark.parametrize(("hold_s", "period_s"), [(60, 300), (180, 27.5), (300, 57.5), (1200, 60), (1800, 30), (28_800, 60)])
+@pytest.mark.parametrize(
+    ("hold_s", "period_s"), [(60, 300), (180, 27.5), (300, 57.5), (1200, 60), (1800, 30), (28_800, 60)]
+)
 def test_period_of_a_hold_with_churn(hold_s, period_s):
     assert compute_poll_period_s(hold_s, 5, has_churn=True) == period_s
 
