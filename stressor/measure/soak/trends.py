@@ -173,7 +173,7 @@ a small process. The rest is for the noise of its readings."""
 WARM_UP_SHARE = 1 / 8
 """A fast warm-up must hide no leak, so the earlier rate of growth leaves out this first share of the time."""
 MAX_WARM_UP_S = 1200.0
-"""A doubling counts from after that share, or this time. A healthy process can double while its caches fill."""
+"""In that share or this time, a healthy process can double once while its caches fill. Growth counts from there."""
 SETTLING_S = 3600.0
 """Our own choice: a new load may raise memory for this long. Events expire after an hour (--event-ttl)."""
 MIN_JOINED_INTERVALS = 4
@@ -341,9 +341,12 @@ def _find_doubling(records: Sequence[tuple[float, float]], hold_s: float) -> tup
     """Intervals without a record are left out, so that a short hold or a gap hides nothing (I11)."""
     parts = groupby(records, lambda record: int(record[0] * MAX_LEAK_INTERVALS))
     floors = [min(size for _, size in part) for _, part in parts]
+    if not floors:
+        return None
     warm_up_s = min(WARM_UP_SHARE * hold_s, MAX_WARM_UP_S) if WARM_UP_SHARE * hold_s >= MIN_LEAK_INTERVAL_S else 0.0
-    start = max(floors[: round(MAX_LEAK_INTERVALS * warm_up_s / hold_s) + 1], default=0.0)
-    return (start, max(floors)) if floors and max(floors) - start >= _compute_fast_leak_bytes(start) else None
+    warm_floor = max(floors[: round(MAX_LEAK_INTERVALS * warm_up_s / hold_s) + 1])
+    start = min(warm_floor, FAST_LEAK_RATIO * floors[0])
+    return (start, max(floors)) if max(floors) - start >= _compute_fast_leak_bytes(start) else None
 
 
 def _compute_scatter_bytes(floors: Sequence[float], start: int, readings: Sequence[Sequence[float]]) -> float:

@@ -27,7 +27,7 @@ from stressor.track.history.model import (
     StoredPhase,
     StoredRun,
 )
-from stressor.track.regression.metrics import find_ratio_parts
+from stressor.track.regression.metrics import find_metric, find_ratio_parts
 
 CEILING_TOLERANCE = 0.1
 """A ceiling that is a share of spare memory or of etcd's free quota is never the same twice."""
@@ -106,10 +106,10 @@ def _derive_measurements(
     kind: str, stored: Mapping[MetricKey, Measurement], search: SearchConditions | None
 ) -> list[Measurement]:
     values = {key.name: measurement.value for key, measurement in stored.items()}
-    derived, load = [], "fill" if kind == "pod_rate" else "phase"
+    derived = []
     for name, (numerator, divisor) in find_ratio_parts(kind, tuple(values)).items():
         if (value := values[numerator]) and (cpu_s := values[divisor]):
-            derived.append(Measurement(name, value / cpu_s, f"two measurements of the {load}"))
+            derived.append(Measurement(name, value / cpu_s, find_metric(kind, name).ratio_source))
     if search is not None and search.ended_by is SearchLimit.CEILING and search.p50_s is not None:
         derived.append(Measurement(CEILING_LATENCY.name, search.p50_s, "the latency probe"))
     return derived

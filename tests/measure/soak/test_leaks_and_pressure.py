@@ -77,7 +77,7 @@ def test_other_growth_is_no_leak(mib: Curve, notes: str) -> None:
         pytest.param(lambda part: 330 if part < 0.8 else 700, id="one jump"),
         pytest.param(lambda part: 330 + 1670 * part - 900 * (0.5 < part < 0.7), id="one dip"),
         pytest.param(lambda part: 1000 + 1200 * part, id="barely"),
-        pytest.param(lambda part: min(2400, 330 + 6000 * part), id="early"),
+        pytest.param(lambda part: min(2000, 330 + 6680 * part), id="early"),
         pytest.param(lambda part: 100 + 1600 * (part % 0.83), id="a restart"),
         pytest.param(lambda part: None if 0.3 < part < 0.7 else 330 + 900 * part, id="a gap"),
     ],

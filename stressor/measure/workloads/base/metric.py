@@ -67,6 +67,8 @@ class Metric:
     """The component whose allocation profile shows where this count grew."""
     ratio_of: tuple[Metric, Metric] | None = None
     """Regression detection divides the first by the second, which a slow machine raises about as much."""
+    ratio_source: str = "two measurements of the phase"
+    """Acknowledgements store it as part of the ratio's key."""
     is_optional: bool = False
     """Whether a healthy run can lack it, as one without a knee does."""
 

@@ -6,6 +6,7 @@ START_TIME = Metric("startup_mean_s", HIGHER, TIME, "start time", decides=True)
 KUBELET_CPU = Metric("kubelet_cpu_per_start_s", HIGHER, TIME, "kubelet's CPU time", decides=True)
 RUNTIME_CPU = Metric("runtime_cpu_per_start_s", HIGHER, TIME, "runtime's CPU time", decides=True)
 
+_RATIO_SOURCE = "two measurements of the fill"
 START_TIME_RATIO = Metric(
     "startup_to_runtime_cpu_ratio",
     HIGHER,
@@ -13,6 +14,7 @@ START_TIME_RATIO = Metric(
     "start time over runtime's CPU time",
     decides=True,
     ratio_of=(START_TIME, RUNTIME_CPU),
+    ratio_source=_RATIO_SOURCE,
 )
 KUBELET_CPU_RATIO = Metric(
     "kubelet_to_runtime_cpu_ratio",
@@ -21,4 +23,5 @@ KUBELET_CPU_RATIO = Metric(
     "kubelet's over runtime's CPU time",
     decides=True,
     ratio_of=(KUBELET_CPU, RUNTIME_CPU),
+    ratio_source=_RATIO_SOURCE,
 )
