@@ -14,9 +14,8 @@ MAX_PERIOD_MS = 500
 MIN_CORES = 0.25
 """With less, a control-plane node may miss etcd's heartbeats while idle."""
 WORKER_WEIGHT_SHARE = 1 / 2
-"""A worker's CPU weight, as a share of the default. When the machine's cores are all busy, the start of a pod would
-otherwise starve the control plane, which in a real cluster has CPUs of its own. So do workers: with much less, their
-pods start only when the control plane is idle."""
+"""A worker's CPU weight, as a share of the default. In a real cluster, the control plane has CPUs of its own. With the
+full weight, the start of a pod starves it on a busy machine. With much less, pods start only when it is idle."""
 _DEFAULT_WEIGHTS = {"cpu.shares": 1024, "cpu.weight": 100}
 """By the file's name on cgroup v1 and v2."""
 

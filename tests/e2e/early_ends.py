@@ -5,16 +5,14 @@ it is the end of the deciding second: a request that was due in that second cann
 """
 
 import math
-from collections import Counter
 from dataclasses import dataclass
 
-from stressor.base.common.search_results import TrialOutcome
+from stressor.base.common.search_results import TrialOutcome, TrialPurpose
 from stressor.base.model.outcomes import PROVEN, HostState
-from stressor.base.model.plans import DEFAULT_OBJECTIVE, PROBE_WRITE_SHARE, SEARCH_PROBE_PER_S, Objective
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective
 from stressor.base.model.signals import ProbeVerb
 from stressor.base.objective.misses import count_misses, group_into_batches
-from stressor.engine.controller.capacity.request_log import SLOW_SECONDS, SLOW_SHARE
-from stressor.engine.controller.capacity.trial_limits import compute_trial_s, count_allowed_misses
+from stressor.engine.controller.capacity.request_log import SLOW_SECONDS, SLOW_SHARE, STALL_MISSES, STALL_SPAN_S
 from stressor.measure.report.replay.probe_windows import read_probe_windows
 
 KINDS = (
@@ -97,23 +95,16 @@ def find_bad_probe_second_s(plan, records, windows, trial):
     """Return the end of the first second with too many misses, or of the one that completed a run of slow seconds."""
     phase = records[0].data["step"]["phase"]
     has_writes = phase in plan.get("probe_write_phases", ())
-    hold_s = max(step["hold_s"] for step in plan["steps"] if step["phase"] == phase)
-    is_pooled = bool(plan.get("search_probe_rate_per_s"))
-    probe_per_s = SEARCH_PROBE_PER_S if is_pooled else plan["probe_rate_per_s"]
-    rate_per_s = probe_per_s * (PROBE_WRITE_SHARE if has_writes else 1.0)
-    allowed = count_allowed_misses(
-        trial.purpose, rate_per_s * compute_trial_s(trial.purpose, hold_s), DEFAULT_OBJECTIVE
-    )
+    burst = 1 if trial.purpose is TrialPurpose.RISE else STALL_MISSES
     from_s = find_first_s(records, "event.LoadSeen")
     judged = []
     for window in windows:
         if from_s <= window.from_s < trial.to_s and (window.verb is ProbeVerb.WRITE) == has_writes:
             judged.append(window)
-    bad_s, missed = math.inf, Counter()
+    bad_s, missed = math.inf, []
     for window in sorted(judged, key=lambda window: window.to_s):
-        missed[window.server] += count_misses(window, DEFAULT_OBJECTIVE).missed
-        counted = missed.total() if is_pooled else missed[window.server]
-        if counted > allowed:
+        missed += [window.from_s] * count_misses(window, DEFAULT_OBJECTIVE).missed
+        if len(missed) >= burst and missed[-1] - missed[-burst] <= STALL_SPAN_S:
             bad_s = min(bad_s, window.to_s)
     for seconds in group_into_batches(judged, SLOW).values():
         slow_seconds = 0

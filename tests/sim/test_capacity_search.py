@@ -95,7 +95,7 @@ def test_disturbance_under_load_reaches_a_margin_and_the_level_gets_another_try(
 
 
 def test_simulation_catches_a_rule_that_always_repeats_a_margin(monkeypatch):
-    monkeypatch.setattr(capacity_rule._Search, "_may_retry", lambda *_: True)
+    monkeypatch.setattr(capacity_rule._Search, "_allow_repeat_of_margin", lambda *_: True)
     with pytest.raises(InvariantViolation, match="had reached a safety margin"):
         simulate_search("sharp knee", "memory", seed=2)
 

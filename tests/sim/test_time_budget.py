@@ -5,18 +5,15 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.base.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
 from stressor.base.errors import ExitCode
 from stressor.base.model.outcomes import Verdict
-from stressor.base.model.plans import DEFAULT_OBJECTIVE, RampStopReason
+from stressor.base.model.plans import RampStopReason
 from stressor.engine.controller import effects as fx
-from stressor.engine.controller.capacity import search as capacity_search
-from stressor.engine.controller.capacity.rule import choose_next_trial
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_runs import make_cpu_search
 from stressor.measure.report.builder import build_report
-from tests.support.capacity_plans import make_api_search, make_short_plan
+from tests.support.capacity_plans import make_short_plan
 from tests.support.seeded_clusters import to_journal
 
 
@@ -44,19 +41,3 @@ def test_i2_deadline_covers_the_budget_and_one_whole_step_after_it():
     first, last = short.steps[0], short.steps[-1]
     assert short.deadline_s > first.max_extension_s + 100.0 + last.deadline_s + last.max_extension_s
     assert long.deadline_s < make_short_plan(limit_time(phase, None)).deadline_s
-
-
-def test_level_that_is_already_confirmed_stays_the_answer():
-    """The time ends between the confirmation and the second measurement of the throughput."""
-    ramp, trials = limit_time(make_api_search(), 1.0).ramp, []
-    served_per_s = 200.0
-    while not any(trial.purpose is TrialPurpose.CONFIRM for trial in trials):
-        chosen = choose_next_trial(ramp, 120.0, trials)
-        value = ramp.levels[chosen.level].value
-        trial = SearchTrial(chosen.purpose, chosen.level, value, TrialOutcome.GOOD, achieved=value, step=len(trials))
-        if value > served_per_s:
-            trial = replace(trial, achieved=served_per_s, shortfall="too few were served", is_saturated=True)
-        trials.append(trial)
-    assert choose_next_trial(ramp, 120.0, trials).purpose is TrialPurpose.RECHECK
-    stop = capacity_search._find_time_budget_stop(ramp, 120.0, trials, DEFAULT_OBJECTIVE, at_s=2.0)
-    assert (stop.reason, stop.confirmed_level) == (RampStopReason.SATURATED, trials[-1].level)

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from itertools import accumulate
 from statistics import median
 
-from scripts.pages.simulated_searches import MAX_ANSWER_CHANGE, MAX_DURATION_RATIO
+from scripts.pages.simulated_searches import MAX_ANSWER_CHANGE, MAX_DURATION_RATIO, MAX_SHARE_OF_CAPACITY
 from stressor.base.errors import ExitCode
 from stressor.base.model.signals import Sample
 from stressor.engine.controller import effects as fx
@@ -18,7 +18,9 @@ from stressor.engine.signals.sampler import EtcdReader
 from stressor.lab.simulation.api_models import API_MODELS
 from stressor.lab.simulation.capacity_cluster import CapacityCluster, Interruption
 from stressor.lab.simulation.capacity_runs import CONTROL_PLANE, HOLD_S
+from stressor.measure.report.builder import build_report
 from tests.support.capacity_plans import KNEE_RANGES, create_model_search
+from tests.support.seeded_clusters import to_journal
 
 SLOW_FSYNC_LIMIT_S = 0.5
 DISTURBANCE_RANGES_S = {"stall": (1.5, 4.5), "slow fsync": (0.13, SLOW_FSYNC_LIMIT_S)}
@@ -91,7 +93,8 @@ def run_search(sim: CapacityCluster) -> SearchOutcome:
     (ramp,) = sim.plan.ramps.values()
     share = None
     if has_answer and sim.api.capacity is not None:
-        share = ramp.levels[stop.confirmed_level].value / ramp.levels[-1].value / sim.api.capacity
+        answer = build_report(to_journal(sim)).phases[0].capacity.carried
+        share = answer / ramp.levels[-1].value / sim.api.capacity
     end = f"exit {sim.exit_code}" if stop is None else f"exit {sim.exit_code}, {stop.reason}"
     steps = sum(isinstance(effect, fx.StartLoad) for effect in effects)
     return SearchOutcome(has_answer, share, sim.stop_sent, sim.ended_s / 60, steps, ramp.max_steps, end)
@@ -106,6 +109,7 @@ def summarize_outcomes(model: str, resource: str, outcomes: Sequence[SearchOutco
         "runs": len(outcomes),
         "answers": sum(outcome.has_answer for outcome in outcomes),
         "share": {"p5": shares[len(shares) // 20], "median": median(shares), "max": shares[-1]} if shares else None,
+        "too_high": sum(share > MAX_SHARE_OF_CAPACITY for share in shares),
         "gates": sum(outcome.has_gate_fired for outcome in outcomes),
         "median_minutes": round(median(outcome.minutes for outcome in outcomes), 1),
         "steps": {

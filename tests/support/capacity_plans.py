@@ -31,7 +31,7 @@ NODE_MEMORY_GIB = (4, 16, 64, 256, 512)
 SHORT_HOLD_S = 12.0
 """A hold that keeps a run with faults cheap."""
 KNEE_RANGES: Mapping[str, tuple[float, float]] = {"api": (0.05, 0.6), "cpu": (0.2, 0.6), "memory": (0.3, 0.9)}
-"""By resource, as a share of the ceiling. A memory search has no level below a quarter of it."""
+"""By resource, as a share of the ceiling. A memory search has no level below a fifth of it."""
 
 
 def make_api_search(hold_s: float = HOLD_S) -> Phase:
@@ -57,7 +57,8 @@ def create_model_search(
         phase = make_memory_search(rng.choice(NODE_MEMORY_GIB))
     else:
         phase = make_api_search()
-    return CapacityCluster(seed, rng, make_capacity_plan(phase, signals=signals), api=api)
+    servers = [f"cp-{number + 1}" for number in range(model.servers)]
+    return CapacityCluster(seed, rng, make_capacity_plan(phase, signals=signals, servers=servers), api=api)
 
 
 def make_short_plan(*phases: Phase, baseline_s: float = 6.0) -> Plan:

@@ -15,7 +15,7 @@ from tests.support.controller_scenario import ControllerScenario
 
 NODE = "cp-1"
 HOLD_S = 16.0
-"""Idle checks and rises then last 8 s, and no trial may have a miss."""
+"""Rises and the shortest watches then last 8 s. A lone search needs 40 s of credit, and a run 56 s."""
 
 
 @dataclass
@@ -42,11 +42,11 @@ class CapacityScenario(ControllerScenario):
         return self
 
     def run_until(self, *stages, **probe):
-        for _ in range(200):
+        for _ in range(400):
             if self.stage in stages:
                 return self
             self.run_seconds(1, **probe)
-        raise AssertionError(f"still {self.stage} after 200 s")
+        raise AssertionError(f"still {self.stage} after 400 s")
 
     def start_load(self):
         self.run_until(Stage.STARTING)
@@ -56,6 +56,19 @@ class CapacityScenario(ControllerScenario):
         step = self.state.step
         self.run_seconds(round(step.warm_up_s + step.hold_s), **probe)
         return self.report_finished(NODE, index=step.index, verdict=verdict).report_proofs()
+
+    def finish_search(self):
+        """Run good steps until the search has ended."""
+        ends = self.count_search_ends()
+        while self.count_search_ends() == ends:
+            self.start_load().finish_load()
+            for _ in range(60):
+                if self.stage is Stage.COOLING and self.state.search.is_pending:
+                    self.run_seconds(1)
+        return self
+
+    def count_search_ends(self):
+        return sum(decision.stop is not None for decision in self.list_effects(fx.RecordDecision))
 
     def prove_early_end(self):
         assert self.stage is Stage.ENDING
@@ -72,7 +85,7 @@ class CapacityScenario(ControllerScenario):
 
 
 def make_search(name="cpu", start="100%", **changes):
-    """Build a CPU search. By default it starts at its ceiling, so that one good step ends it."""
+    """Build a CPU search. By default it starts at its ceiling, so that it has no rises."""
     return replace(make_cpu_search(4, HOLD_S, name, start), **changes)
 
 

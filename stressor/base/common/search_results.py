@@ -1,6 +1,6 @@
 """The trials of a capacity search, and the summary of them that reports show."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -12,10 +12,9 @@ IDLE_LEVEL = -1
 
 
 class TrialPurpose(StrEnum):
-    """Why a trial ran. That decides its length, and how many misses it may have.
+    """Why a trial ran. A level may take several CONFIRM steps. IDLE_AFTER follows a search, or a level that missed.
 
-    RECHECK repeats the highest rise after the confirmation. BISECT, REPRODUCE and OUTLAST_STALLS occur only in the
-    journals of 0.2.
+    BISECT, REPRODUCE and OUTLAST_STALLS occur only in the journals of 0.2, and RECHECK in those up to 0.5.
     """
 
     IDLE_BEFORE = "idle_before"
@@ -37,6 +36,15 @@ class TrialOutcome(StrEnum):
     INVALID = "invalid"
 
 
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class Stall:
+    """A brief pause of the API. It began `from_s` after the start of the run. Both are exact to about a second."""
+
+    from_s: float
+    length_s: float
+
+
 @wire.names(
     optional=[
         "unknown",
@@ -47,6 +55,8 @@ class TrialOutcome(StrEnum):
         "is_transient",
         "failed_service",
         "is_pace_suspected",
+        "credit",
+        "stalls",
     ]
 )
 @dataclass(frozen=True, slots=True)
@@ -68,6 +78,8 @@ class SearchTrial:
     `is_transient`: one stall or one slow fsync can explain why the trial was not good.
     `failed_service` names the health check that failed during it. `is_pace_suspected`: it failed in a fill at the
     node's own pace, so it says nothing about the pods that the node can hold.
+
+    `credit` has the seconds that each API server earned. Journals up to 0.5 lack it and `stalls`.
     """
 
     purpose: TrialPurpose
@@ -95,21 +107,12 @@ class SearchTrial:
     is_transient: bool = False
     failed_service: str = ""
     is_pace_suspected: bool = False
+    credit: Mapping[str, float] | None = None
+    stalls: tuple[Stall, ...] = ()
 
     @property
     def is_good(self) -> bool:
         return self.outcome is TrialOutcome.GOOD
-
-
-def list_good_trials_since_miss(trials: Iterable[SearchTrial], level: int | None) -> list[SearchTrial]:
-    """A miss or a stall refutes a level's earlier trials. Counted with the later ones, they would hide it."""
-    good: list[SearchTrial] = []
-    for trial in trials:
-        if trial.level == level and (trial.outcome is TrialOutcome.MISSED or trial.is_transient):
-            good.clear()
-        elif trial.level == level and trial.is_good:
-            good.append(trial)
-    return good
 
 
 def find_idle_check(trials: Iterable[SearchTrial]) -> SearchTrial | None:
@@ -186,7 +189,7 @@ class SearchSummary:
     `stop_reason` is None if the search did not reach its end. `last_load` is the size of the last step that started.
 
     `total_sent` and `total_missed` count the confirmation's requests to all servers. A rate has `reached_before` and
-    `reached_after`: its throughput in a short trial before and after the confirmation, or None if none was measured.
+    `reached_after`: its throughput in a short trial before and, up to 0.5, after the confirmation. None is unmeasured.
 
     An API rate also has the writes a second during its confirmation: `probe_writes_per_s` of the probe, and
     `total_writes_per_s` of the load and the probe together. `load_p99_s` is that of the load's own writes.

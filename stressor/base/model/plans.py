@@ -94,9 +94,9 @@ class SearchRules:
     No trial is chosen later than `time_budget_s` after the first one started. The run's deadline relies on that (I2).
 
     With `backlog_metric`, which gives the load's mean latency, the controller bounds its requests in flight.
-    `is_rate`: the throughput is measured again after the confirmation. `has_final_margins`: none gets another try.
+    `is_rate`: the rises measure a throughput, also at the ceiling. `has_final_margins`: none gets another try.
     `is_self_paced`: the node sets the load's pace, and a level only caps it.
-    `has_large_rises`: a rise that meets the objective by far may be followed by one of twice the growth.
+    `has_large_rises` is set only in the plans of 0.5.
     """
 
     growth: float
@@ -179,7 +179,7 @@ class RampStop:
     """The end of a ramp. `detail` explains it to the operator.
 
     A capacity search has an answer only with a `confirmed_level`. `limit_step` is the step that showed its limit.
-    `skips_idle_check`: no request missed and another search follows, so a later good trial stands for the check.
+    `skips_idle_check`: another search follows, whose watch of the idle cluster stands for this one's.
     """
 
     reason: RampStopReason

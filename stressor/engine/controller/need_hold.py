@@ -26,7 +26,7 @@ _TEXTS = {
 
 def begin_watch(state: RunState) -> RunState:
     step = state.step
-    running = RunningTrial(step.phase, TrialPurpose.CONFIRM, min(step.hold_s, MIN_HOLD_S), allowed_misses=0)
+    running = RunningTrial(step.phase, TrialPurpose.CONFIRM, min(step.hold_s, MIN_HOLD_S))
     requests = open_request_log(state.plan, step.phase, state.stage_since_s)
     return replace(state, capacity=CapacityState(running=running, requests=requests))
 

@@ -103,7 +103,10 @@ def _end_memory_phase(state: RunState, stop: RampStop, at_s: float) -> Decision:
     search = replace(state.search, is_pending=False, hold=Hold(), memory=memory)
     verdicts = list(state.verdicts)
     verdicts[state.step.index] = Verdict.UNKNOWN
-    state = replace(state, search=search, capacity=CapacityState(), verdicts=tuple(verdicts))
+    # The answer of an earlier search may still wait for a watch of the idle cluster.
+    needs_watch = ramp is not None and any(other != phase for other, _ in state.credits)
+    capacity = CapacityState(hold_s=state.capacity.hold_s, needs_idle_after=needs_watch)
+    state = replace(state, search=search, capacity=capacity, verdicts=tuple(verdicts))
     state, skipped = prepare_next_step(drop_steps(state, remaining), at_s)
     return state, (decision, *skipped)
 

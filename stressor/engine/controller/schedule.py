@@ -22,11 +22,11 @@ from stressor.base.model.signals import (
     TripLimit,
 )
 from stressor.engine.controller.arms import order_arms
+from stressor.engine.controller.capacity.credit import compute_shortest_s, compute_watch_limit_s
 from stressor.engine.controller.capacity.levels import validate_ramp
 from stressor.engine.controller.capacity.rule import NextTrial, choose_next_trial
-from stressor.engine.controller.capacity.state import QUIET_LIMIT_S, QUIET_S
+from stressor.engine.controller.capacity.state import QUIET_LIMIT_S
 from stressor.engine.controller.capacity.step_state import PROBE_WAIT_S
-from stressor.engine.controller.capacity.trial_limits import TRIES, compute_trial_s
 from stressor.engine.controller.parts import expand_parts
 from stressor.engine.controller.stop import ABORT_BUDGET_S
 from stressor.engine.controller.traits import TraitsByKind
@@ -129,10 +129,13 @@ def _add_max_extensions(
     A phase that ends early takes its last cool-down from the time of the steps that it drops.
     """
     extended = []
+    # Any watch may use this time, so it is added before the first one.
+    shared_s = compute_watch_limit_s(steps, ramps)
     for step in steps:
         added_s = 0.0
         if step.phase in ramps:
-            added_s = max(0.0, QUIET_LIMIT_S - step.cool_down_s) + _compute_idle_checks_s(steps, step)
+            added_s = max(0.0, QUIET_LIMIT_S - step.cool_down_s) + _compute_idle_checks_s(steps, step) + shared_s
+            shared_s = 0.0
         elif step.phase in stall_repeat_phases:
             added_s = max(0.0, PROBE_WAIT_S - step.cool_down_s)
         extended.append(replace(step, max_extension_s=added_s))
@@ -140,12 +143,11 @@ def _add_max_extensions(
 
 
 def _compute_idle_checks_s(steps: Sequence[Step], step: Step) -> float:
-    """Return the worst case of the idle checks before a search's first step and after its last."""
-    is_first = step.index == 0 or steps[step.index - 1].phase != step.phase
+    """Return the shortest length of the watch that may precede a search's step, and of the one after its last."""
     is_last = all(following.phase != step.phase for following in steps[step.index + 1 : step.index + 2])
-    try_s = QUIET_S + compute_trial_s(TrialPurpose.IDLE_BEFORE, step.hold_s) + IDLE_REPORT_S
+    watch_s = compute_shortest_s(TrialPurpose.IDLE_BEFORE, step.hold_s) + IDLE_REPORT_S
     # The last wait for a quiet API precedes the check, and the next phase's baseline follows it.
-    return (is_first + is_last) * TRIES * try_s + (QUIET_LIMIT_S if is_last else 0.0)
+    return (1 + is_last) * watch_s + (QUIET_LIMIT_S if is_last else 0.0)
 
 
 def resolve_trip_limits(limits: Iterable[TripLimit], slow_fsync_s: float) -> tuple[TripLimit, ...]:

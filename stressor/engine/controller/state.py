@@ -11,6 +11,7 @@ from stressor.base.model.outcomes import PROVEN, HostProof, LoadResult, PendingP
 from stressor.base.model.plans import Plan, Step
 from stressor.base.model.proof_order import ScanTime, has_survivors
 from stressor.base.model.signals import Gate, Sample
+from stressor.engine.controller.capacity.credit import Credit
 from stressor.engine.controller.capacity.state import CapacityState
 from stressor.engine.controller.capacity.step_state import SearchState
 from stressor.engine.controller.effects import RecordSilence
@@ -94,6 +95,7 @@ class RunState:
     `probe_until_s`: the end of the latency probe's last window. None before its first.
     `dropped_steps`: the number of spare steps that were not needed. Their verdict is PASS.
     `failed_fills`: by phase, a shared fill that reached a margin, as the first trial of that phase's search.
+    `credits`: the phase and the credit of each finished search and watch. `watched_s`: the length of those watches.
     """
 
     plan: Plan
@@ -144,6 +146,8 @@ class RunState:
     capacity: CapacityState = field(default_factory=CapacityState)
     dropped_steps: int = 0
     failed_fills: Mapping[str, SearchTrial] = field(default_factory=dict)
+    credits: tuple[tuple[str, Credit], ...] = ()
+    watched_s: float = 0.0
 
     @property
     def step(self) -> Step:
@@ -217,6 +221,9 @@ class RunState:
         state = object.__new__(RunState)
         state.__dict__.update(self.__dict__, **changes)
         return state
+
+    def add_credit(self, phase: str, credit: Credit) -> RunState:
+        return replace(self, credits=(*self.credits, (phase, credit)))
 
     def enter_stage(self, stage: Stage, at_s: float) -> RunState:
         return replace(self, stage=stage, stage_since_s=at_s)

@@ -50,7 +50,8 @@ class ApiModel:
     average. `has_capacity` is false if even the idle cluster misses the objective.
 
     The knee moves up and down by the share `drift`. An API generator pauses at random times, `pause_period_s` apart on
-    average. One server fails `one_server_error_share` of its requests, in addition to `error_share`.
+    average. One of the `servers` fails `one_server_error_share` of its requests, in addition to `error_share`.
+    With `stalls_above_knee`, the stalls come only under a load above the knee.
     """
 
     curve: Curve
@@ -63,13 +64,15 @@ class ApiModel:
     drift_offset_s: float = 0.0
     pause_period_s: float = math.inf
     one_server_error_share: float = 0.0
+    servers: int = 3
+    stalls_above_knee: bool = False
 
     @property
     def capacity(self) -> float | None:
         """The highest load that meets the objective, up to the ceiling. With drift, this is its mean."""
         if not self.has_capacity:
             return None
-        return 1.0 if self.curve is Curve.FLAT else min(1.0, self.knee)
+        return 1.0 if self.curve is Curve.FLAT and not self.stalls_above_knee else min(1.0, self.knee)
 
     @property
     def is_quiet(self) -> bool:
@@ -108,5 +111,8 @@ API_MODELS: Mapping[str, ApiModel] = {
     "stall every five minutes": ApiModel(Curve.SHARP, stall_period_s=300.0),
     "stall every minute": ApiModel(Curve.SHARP, stall_period_s=60.0, has_capacity=False),
     "unhealthy at idle": ApiModel(Curve.SHARP, error_share=0.03, has_capacity=False),
-    "one unhealthy server": ApiModel(Curve.SHARP, error_share=0.0, one_server_error_share=0.03, has_capacity=False),
+    "one unhealthy server": ApiModel(
+        Curve.SHARP, error_share=0.0, one_server_error_share=0.03, servers=5, has_capacity=False
+    ),
+    "stalls from the load": ApiModel(Curve.FLAT, stall_period_s=60.0, stalls_above_knee=True),
 }

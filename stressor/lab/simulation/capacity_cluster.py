@@ -133,6 +133,12 @@ class CapacityCluster(MemoryRampCluster):
             due_s = self.at_s - 1.0 + (number + 0.5) * SLOT_S
             self._stall = self._stall.draw_next(due_s, api.stall_period_s, STALL_RANGE_S, self.rng)
             self._pause = self._pause.draw_next(due_s, api.pause_period_s, PAUSE_RANGE_S, self.rng)
+            if (
+                api.stalls_above_knee
+                and self._stall.compute_wait_s(due_s)
+                and self._find_load(self._stall.from_s) <= api.knee
+            ):
+                self._stall = Interruption()
             stall_s = max(self._stall.compute_wait_s(due_s), self.single_stall.compute_wait_s(due_s))
             load = self._find_load(due_s)
             if load and (generator := self._generators.get(self._state.step.index)):

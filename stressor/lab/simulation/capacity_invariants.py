@@ -2,7 +2,7 @@
 
 import math
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from stressor.base.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
@@ -42,6 +42,7 @@ class ObservedStep:
     sent: Counter[str] = field(default_factory=Counter)
     missed: Counter[str] = field(default_factory=Counter)
     measured_s: Counter[str] = field(default_factory=Counter)
+    is_hold: bool = False
     is_running: bool = True
     ended_early_s: float | None = None
     has_reached_margin: bool = False
@@ -52,10 +53,6 @@ class ObservedStep:
     def is_complete(self) -> bool:
         nodes = set(self.step.nodes)
         return self.ended_early_s is None and self.passed >= nodes and self.seen_s.keys() >= nodes
-
-    @property
-    def is_clean(self) -> bool:
-        return self.ended_early_s is None and not (self.has_reached_margin or self.may_retry or self.missed.total())
 
     def add_window(self, window: ProbeWindow) -> None:
         if not self.seen_s or window.verb is not self.judged_verb:
@@ -68,14 +65,18 @@ class ObservedStep:
             self.sent[window.server] += failed + sum(count for _, count in window.counts)
             self.measured_s[window.server] += 1
 
-    def is_confirmation(self, hold_s: float) -> bool:
-        """Return whether the step ran for the phase's whole `hold_s`, and met the objective on every server."""
-        if not self.is_complete or self.step.hold_s < hold_s or not self.sent:
+
+def is_confirmed(holds: Sequence[ObservedStep], hold_s: float) -> bool:
+    """Return whether the last of a level's holds ran to its end, and all together met the objective on each server."""
+    sent = sum((hold.sent for hold in holds), Counter[str]())
+    if not sent or not holds[-1].is_complete:
+        return False
+    for server, count in sent.items():
+        measured_s = sum(hold.measured_s[server] for hold in holds)
+        missed = sum(hold.missed[server] for hold in holds)
+        if measured_s < MIN_MEASURED_SHARE * hold_s or missed > MAX_MISSED_SHARE * count:
             return False
-        for server, sent in self.sent.items():
-            if self.measured_s[server] < MIN_MEASURED_SHARE * hold_s or self.missed[server] > MAX_MISSED_SHARE * sent:
-                return False
-        return True
+    return True
 
 
 @dataclass(slots=True)
@@ -83,7 +84,6 @@ class CapacityChecker:
     """`steps` are those of the running search. `probed_s` is when the probe last reported.
 
     `idle_before`, `answered` and `idle_after` hold the phases that passed each of these three stages.
-    `unchecked` are those that ended without a miss or a margin, so that a later check may stand for theirs.
     """
 
     steps: list[ObservedStep] = field(default_factory=list)
@@ -91,7 +91,6 @@ class CapacityChecker:
     idle_before: set[str] = field(default_factory=set)
     answered: set[str] = field(default_factory=set)
     idle_after: set[str] = field(default_factory=set)
-    unchecked: set[str] = field(default_factory=set)
 
     def observe_event(self, event: ev.Event, *, is_near_gate: bool) -> None:
         if isinstance(event, ev.ProbeMeasured):
@@ -145,17 +144,16 @@ class CapacityChecker:
         if trial.is_good and trial.purpose is TrialPurpose.IDLE_BEFORE:
             self.idle_before.add(decision.phase)
         if trial.is_good and trial.purpose is TrialPurpose.IDLE_AFTER:
-            self.idle_after |= {decision.phase, *self.unchecked}
+            self.idle_after |= self.answered
+        if trial.purpose is TrialPurpose.CONFIRM and self.steps:
+            self.steps[-1].is_hold = True
         if trial.outcome is TrialOutcome.MARGIN:
             self._record_margin(plan.ramps[decision.phase], trial)
         if decision.stop is None or decision.stop.confirmed_level is None:
             return
         self.answered.add(decision.phase)
-        if all(step.is_clean for step in self.steps):
-            self.unchecked.add(decision.phase)
         level, hold_s = decision.stop.confirmed_level, plan.steps[self.steps[0].step.index].hold_s
-        confirmations = [step for step in self.steps if step.level == level and step.is_confirmation(hold_s)]
-        if not confirmations:
+        if not is_confirmed([step for step in self.steps if step.level == level and step.is_hold], hold_s):
             yield f"level {level} is the answer without its full confirmations (I12)"
         if any(step.has_reached_margin and step.level <= level for step in self.steps):
             yield f"level {level} is the answer although it is not below a safety margin (I12)"
@@ -185,7 +183,7 @@ class CapacityChecker:
         level = find_step_level(ramp, step)
         if level is None:
             return
-        if self.steps and self.steps[-1].may_retry and not self._leads_to_retry(ramp, level):
+        if self.steps and self.steps[-1].may_retry and level != self.steps[-1].level:
             self.steps[-1].may_retry, self.steps[-1].has_reached_margin = False, True
         in_flight = float(step.params.get(MAX_IN_FLIGHT, math.inf))
         if ramp.rules.backlog_metric and in_flight > MAX_BACKLOG_S * ramp.levels[level].value:
@@ -193,13 +191,6 @@ class CapacityChecker:
         yield from self._check_level(ramp, level)
         verb = ProbeVerb.WRITE if step.phase in plan.probe_write_phases else ProbeVerb.GET
         self.steps.append(ObservedStep(step, level, verb))
-
-    def _leads_to_retry(self, ramp: Ramp, level: int) -> bool:
-        """A usual rise is repeated at once. After a large one, the search approaches that level again from below."""
-        *earlier, last = self.steps
-        if earlier and last.level - earlier[-1].level > ramp.stride and last.step.hold_s == earlier[-1].step.hold_s:
-            return earlier[-1].level < level < last.level
-        return level == last.level
 
     def _check_level(self, ramp: Ramp, level: int) -> Iterator[str]:
         assert ramp.rules is not None
@@ -219,8 +210,7 @@ class CapacityChecker:
         if highest is None:
             yield "the search rose without a passing step (I4)"
         elif level > highest + 1:
-            is_large = ramp.rules.has_large_rises and all(earlier.is_clean for earlier in self.steps)
-            limit = ramp.levels[highest].value * (1 + (2 if is_large else 1) * ramp.rules.growth) * ROUNDING
+            limit = ramp.levels[highest].value * (1 + ramp.rules.growth) * ROUNDING
             if ramp.levels[level].value > limit:
                 yield f"the search rose from level {highest} to {level}, by more than its growth"
 

@@ -14,7 +14,6 @@ from stressor.base.model.plans import DEFAULT_OBJECTIVE, ParamValue, Phase, Ramp
 from stressor.engine.controller.capacity.duration import compute_time_budget_s
 from stressor.load.plan.search_ranges import (
     LEVELS_PER_RISE,
-    MAX_GROWTH,
     choose_first_level,
     count_search_steps,
     get_ceiling,
@@ -278,8 +277,6 @@ def _resolve_search(phase: Phase, written: RampRange, usable: UsableByHost) -> P
         backlog_metric=spec.backlog_metric,
         is_rate=spec.is_rate,
         is_self_paced=spec.is_self_paced,
-        # An operator who lowered `growth` wants small rises.
-        has_large_rises=spec.has_large_rises and parse_ratio_param(written.growth) == MAX_GROWTH,
         # Slow storage may be another cluster's too, and load that is blocked on it cannot be killed.
         has_final_margins=workload.touches_storage,
     )

@@ -57,7 +57,9 @@ def add_pod_layout(phase: Phase, workers: Sequence[Worker]) -> Phase:
         groups = [((pods.cpu_millicores, pods.memory_bytes, 1), pods.count) for pods in required]
         layout, placed = _place_required_pods(groups, room, phase.nodes, other_pods)
     else:
-        layout = _place_default_pods(_reserve_slots(room, phase.nodes, other_pods), phase.nodes)
+        # The scheduler fills a node's slots without regard to its addresses, so too few of those must fail the hold.
+        slots = {worker.name: (*worker.room[:2], max(0, worker.free.pods or 0)) for worker in workers}
+        layout = _place_default_pods(_reserve_slots(slots, phase.nodes, other_pods), phase.nodes)
         needed = placed = _count_pods(layout)
     held = _choose_sample(layout, phase.nodes)
     params[need_params.NEEDED_PODS] = needed

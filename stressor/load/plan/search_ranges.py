@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from stressor.base.common.units import try_parse_percent
 from stressor.base.model.plans import ParamValue, Phase, Ramp, RampRange
-from stressor.engine.controller.capacity.rule import MAX_EXTRA_HOLDS, RETREAT_SHARES, list_rises
+from stressor.engine.controller.capacity.rule import MAX_LEVELS, RETREAT_SHARE, list_rises
 from stressor.measure.registry import WORKLOADS
 from stressor.measure.workloads.base.scaling import LoadScale, is_relative
 from stressor.measure.workloads.base.search_spec import SearchSpec
@@ -18,11 +18,10 @@ LEVELS_PER_RISE = 5
 """With the default growth, levels lie 4.6% apart."""
 FLOOR_SHARE = 0.2
 """If its first level is bad, a search goes down as far as this share of it."""
-FILL_LEVELS = 4
 SELF_PACED_RATIO = 1.1
 """Between the caps of a self-paced fill."""
-_SPARE_STEPS = 10
-"""For the trials that are repeated, the way down from a first level that is not good, and the recheck."""
+_SPARE_STEPS = 32
+"""For the rises that are repeated, the way down from a first level that is not good, and the holds that resume."""
 
 
 def is_capacity_search(phase: Phase) -> bool:
@@ -88,8 +87,7 @@ def list_search_amounts(
         count = math.ceil(math.log(ceiling / scale.minimum, SELF_PACED_RATIO))
         return [ceiling / SELF_PACED_RATIO**exponent for exponent in range(count, -1, -1)], ceiling
     if spec.start is None:
-        amounts = [ceiling * number / FILL_LEVELS for number in range(1, FILL_LEVELS + 1)]
-        return amounts, ceiling
+        return [ceiling * RETREAT_SHARE**exponent for exponent in reversed(range(MAX_LEVELS))], ceiling
     if ramp.start is None:
         # A lowered ceiling is usually near a known limit, so the search must not start at it.
         start = min(_resolve_amount(spec.start, scale, whole), ceiling / 2)
@@ -117,5 +115,4 @@ def choose_first_level(ramp: Ramp, written: RampRange, spec: SearchSpec) -> int:
 
 def count_search_steps(ramp: Ramp, spec: SearchSpec) -> int:
     """Return the steps that a search may use. One that needs more is inconclusive."""
-    confirmations = 1 + len(RETREAT_SHARES) + MAX_EXTRA_HOLDS
-    return len(list_rises(ramp)) + confirmations + (0 if spec.is_self_paced else _SPARE_STEPS)
+    return len(list_rises(ramp)) + MAX_LEVELS + (0 if spec.is_self_paced else _SPARE_STEPS)

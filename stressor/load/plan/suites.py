@@ -17,15 +17,15 @@ SUITE_GROUPS = {
     "Main suites": (
         ("smoke", 2, "Does load start and stop on this cluster?"),
         ("readiness", 8, "Does the cluster hold what production needs?"),
-        ("capacity", 28, "How much load can each resource carry?"),
+        ("capacity", 30, "How much load can each resource carry?"),
         ("soak", 6, "Does the cluster stay healthy under steady load?"),
         ("regression", 6, "Did the kubelet, the runtime or the API get slower?"),
     ),
     "Specialised suites": (
-        ("cpu", 6, "How much CPU load can the etcd leader carry?"),
+        ("cpu", 8, "How much CPU load can the etcd leader carry?"),
         ("cpu-placement", 3, "Does CPU load on the etcd leader slow writes?"),
-        ("memory", 5, "How much memory can pods hold on a worker?"),
-        ("api", 8, "How many requests can one API server answer?"),
+        ("memory", 9, "How much memory can pods hold on a worker?"),
+        ("api", 10, "How many requests can one API server answer?"),
         ("api-distributed", 3, "How many reads can all API servers answer?"),
         ("control-plane", 5, "Do the API servers and etcd carry a fixed load?"),
         ("density", 2, "How fast does a burst of pods start?"),
@@ -33,7 +33,7 @@ SUITE_GROUPS = {
         ("isolation", 4, "Does disk load on a worker slow any etcd?"),
         ("network", 4, "Is the pod network slower than the node network?"),
         ("soak-full", 7, "Does a soak pass with all kinds of load at once?"),
-        ("staging-full", 39, "Is it ready, and how much headroom does it have?"),
+        ("staging-full", 42, "Is it ready, and how much headroom does it have?"),
     ),
 }
 """The name, usual minutes and question of each suite. Those for demos and experiments are left out, but still run."""

@@ -7,13 +7,13 @@ from stressor.base.common.phase_change import PhaseChange
 from stressor.base.common.units import format_number
 from stressor.base.model.plans import DEFAULT_OBJECTIVE, SEARCH_PROBE_PER_S, Phase, Plan
 from stressor.base.model.signals import ProbeVerb
-from stressor.engine.controller.capacity.trial_limits import count_needed_requests, get_provable_share
 from stressor.load.plan.levels import UsableByHost, resolve_levels
 from stressor.load.plan.objective_rows import list_objective_phases
 from stressor.load.plan.search_ranges import is_capacity_search
 from stressor.measure.probe import spec as probe_spec
 from stressor.measure.registry import get_workload
 from stressor.measure.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
+from stressor.measure.workloads.base.search_result import count_needed_requests, get_provable_share
 
 _READ_ONLY_GET_SHARE = 1 - probe_spec.VERB_MIX.count(ProbeVerb.LIST) / len(probe_spec.VERB_MIX)
 """Where the probe does not write, GETs replace the writes, and verdicts use them."""

@@ -10,7 +10,6 @@ from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialOu
 from stressor.base.model.plans import Ramp, RampLevel, RampStopReason, SearchRules
 from stressor.base.model.signals import Comparison, Gate
 from stressor.engine.controller.capacity.rule import NextTrial, choose_next_trial
-from stressor.engine.controller.capacity.trial_limits import compute_trial_s
 from stressor.engine.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.lab.simulation.capacity_runs import make_cpu_search, make_memory_search
 from tests.support.capacity_plans import make_api_search
@@ -18,31 +17,44 @@ from tests.support.capacity_plans import make_api_search
 HOLD_S = 120.0
 LEVELS = tuple(RampLevel(100 * 1.25 ** (level / 5), {"level": level}) for level in range(31))
 RAMP = Ramp("requests/s", LEVELS, 5, 40, rules=SearchRules(0.25, first_level=15))
-QUARTERS = make_memory_search(16).ramp
+FILL = make_memory_search(16).ramp
 RATE = replace(RAMP, rules=replace(RAMP.rules, is_rate=True, backlog_metric="latency_s"))
-WRITES_PER_S = 5.5 / 3
+SERVERS = ("a", "b", "c")
+PRICE_S = 18
 IDLE = SearchTrial(TrialPurpose.IDLE_BEFORE, IDLE_LEVEL, 0.0, TrialOutcome.GOOD, sent=110)
 RESULTS = {
     "good": {"outcome": TrialOutcome.GOOD},
-    "easy": {"outcome": TrialOutcome.GOOD, "p99_s": 0.1},
-    "slower": {"outcome": TrialOutcome.GOOD, "p99_s": 0.11},
+    "one": {"outcome": TrialOutcome.GOOD, "total_missed": 1},
+    "few": {"outcome": TrialOutcome.GOOD, "total_missed": 6},
     "short": {"outcome": TrialOutcome.GOOD, "shortfall": "the generator fell behind"},
     "saturated": {"outcome": TrialOutcome.GOOD, "shortfall": "the API fell behind", "is_saturated": True},
-    "missed": {"outcome": TrialOutcome.MISSED, "missed": 1},
-    "stalled": {"outcome": TrialOutcome.MISSED, "missed": 9, "sent": 12, "has_stall": True, "is_transient": True},
-    "paused": {"outcome": TrialOutcome.GOOD, "has_stall": True},
+    "missed": {"outcome": TrialOutcome.MISSED, "total_missed": 9},
+    "stalled": {
+        "outcome": TrialOutcome.MISSED,
+        "total_missed": 9,
+        "held_s": 10,
+        "has_stall": True,
+        "is_transient": True,
+    },
+    "overloaded": {"outcome": TrialOutcome.MISSED},
     "margin": {"outcome": TrialOutcome.MARGIN},
-    "fsync": {"outcome": TrialOutcome.MARGIN, "margin_signal": "etcd_wal_fsync_p99_s", "is_transient": True},
+    "fsync": {
+        "outcome": TrialOutcome.MARGIN,
+        "margin_signal": "etcd_wal_fsync_p99_s",
+        "is_transient": True,
+        "held_s": 0,
+    },
     "election": {"outcome": TrialOutcome.MARGIN, "margin_signal": LEADER_CHANGES_SIGNAL},
-    "invalid": {"outcome": TrialOutcome.INVALID},
+    "invalid": {"outcome": TrialOutcome.INVALID, "held_s": 0},
 }
 
 
 def make_trial(ramp, choice, result, step, **changes):
     value = ramp.levels[choice.level].value
     served = 0.88 * value if "shortfall" in RESULTS[result] else value
-    counts = {"achieved": served, "sent": round(WRITES_PER_S * compute_trial_s(choice.purpose, HOLD_S))}
-    return SearchTrial(choice.purpose, choice.level, value, step=step, **{**counts, **RESULTS[result], **changes})
+    trial = SearchTrial(choice.purpose, choice.level, value, TrialOutcome.GOOD, held_s=choice.length_s, step=step)
+    trial = replace(trial, **{"achieved": served, "total_missed": 0, **RESULTS[result], **changes})
+    return replace(trial, credit=trial.credit or dict.fromkeys(SERVERS, trial.held_s - PRICE_S * trial.total_missed))
 
 
 def follow_script(script, ramp=RAMP, idle=(IDLE,)):
@@ -58,101 +70,39 @@ def follow_script(script, ramp=RAMP, idle=(IDLE,)):
 
 
 DISK = replace(RAMP, rules=replace(RAMP.rules, is_rate=True, has_final_margins=True))
-LARGE = replace(RAMP, rules=replace(RAMP.rules, first_level=5, has_large_rises=True))
 UP_TO_20 = "rise 15, rise 20, rise 25 missed, rise 25 missed"
 SATURATED = "rise 15, rise 20, rise 25 saturated, rise 25 saturated"
-STALLS = "rise 15 stalled, rise 15, rise 20 stalled, rise 20, rise 25"
 SCRIPTS = {
     "ceiling": (RAMP, "rise 15, rise 20, rise 25, confirm 30", "ceiling", 30),
     "ceiling of a rate": (RATE, "rise 15, rise 20, rise 25, rise 30, confirm 30", "ceiling", 30),
-    "second miss": (RAMP, f"{UP_TO_20}, confirm 20, confirm 20", "bracketed", 20),
+    "second miss": (RAMP, f"{UP_TO_20}, confirm 20", "bracketed", 20),
     "stray miss": (RAMP, "rise 15, rise 20 missed, rise 20, rise 25, confirm 30", "ceiling", 30),
     "stray shortfall": (RAMP, "rise 15, rise 20 short, rise 20, rise 25, confirm 30", "ceiling", 30),
-    "saturation": (RATE, f"{SATURATED}, confirm 20, recheck 25 saturated", "saturated", 20),
-    "recheck after a slow fsync": (RATE, f"rise 15 fsync, {SATURATED}, confirm 20, recheck 25", "saturated", 20),
-    "margin in the recheck": (RATE, f"{SATURATED}, confirm 20, recheck 25 margin", "saturated", 20),
-    "load falls behind": (RATE, f"{SATURATED}, confirm 20 short, confirm 16, recheck 25", "saturated", 16),
-    "slow generator": (RATE, "rise 15, rise 20 short, rise 20 short, confirm 15, recheck 20", "shortfall", 15),
-    "missed confirmation": (RAMP, f"{UP_TO_20}, confirm 20 missed" + ", confirm 16" * 3, "bracketed", 16),
+    "saturation": (RATE, f"{SATURATED}, confirm 20", "saturated", 20),
+    "hold falls behind": (RATE, f"{SATURATED}, confirm 20 saturated", "saturated", 20),
+    "slow generator": (RATE, "rise 15, rise 20 short, rise 20 short, confirm 15", "shortfall", 15),
+    "one miss": (RAMP, f"{UP_TO_20}, confirm 20 one, confirm 20", "bracketed", 20),
+    "steady misses": (RAMP, f"{UP_TO_20}, confirm 20 missed, confirm 15, confirm 15", "bracketed", 15),
+    "limit of the load": (RAMP, f"{UP_TO_20}, confirm 20 overloaded, confirm 15", "bracketed", 15),
     "one stall": (RAMP, f"{UP_TO_20}, confirm 20 stalled" + ", confirm 20" * 3, "bracketed", 20),
-    "tolerated stall in every hold": (RAMP, UP_TO_20 + ", confirm 20 paused" * 3, "bracketed", 20),
+    "three stalls": (RAMP, UP_TO_20 + ", confirm 20 stalled" * 3 + ", confirm 15" * 2, "bracketed", 15),
+    "nearly the objective": (RAMP, UP_TO_20 + ", confirm 20 few" * 5 + ", confirm 15" * 2, "bracketed", 15),
     "one slow fsync": (RAMP, "rise 15, rise 20 fsync, rise 20, rise 25, confirm 30", "ceiling", 30),
-    "second slow fsync": (RAMP, "rise 15 fsync, rise 15, rise 20 fsync, confirm 15, confirm 15", "near_gate", 15),
-    "slow fsync after a miss": (
-        RAMP,
-        "rise 15, rise 20 missed, rise 20 fsync, confirm 15, confirm 15",
-        "near_gate",
-        15,
-    ),
+    "second slow fsync": (RAMP, "rise 15 fsync, rise 15, rise 20 fsync, confirm 15", "near_gate", 15),
+    "slow fsync after a miss": (RAMP, "rise 15, rise 20 missed, rise 20 fsync, confirm 15", "near_gate", 15),
+    "slow fsync in a hold": (RAMP, f"{UP_TO_20}, confirm 20 fsync, confirm 20", "bracketed", 20),
     "slow fsync under disk load": (DISK, "rise 15, rise 20 fsync, confirm 15", "near_gate", 15),
     "other margin": (RATE, "rise 15, rise 20 margin, confirm 15", "near_gate", 15),
-    "election while confirming": (RAMP, f"{UP_TO_20}, confirm 20 election" + ", confirm 15" * 3, "near_gate", 15),
+    "election while confirming": (RAMP, f"{UP_TO_20}, confirm 20 election, confirm 15", "near_gate", 15),
     "election at the first level": (RAMP, "rise 15 election, rise 0, confirm 0", "near_gate", 0),
     "first level is bad": (RAMP, "rise 15 margin, rise 0, rise 5, rise 10, confirm 10", "near_gate", 10),
     "lowest level is bad": (RAMP, "rise 15 margin, rise 0 missed, rise 0 missed", "bracketed", None),
     "nothing is measured": (RAMP, "rise 15 invalid, " * 2 + "rise 0 invalid, " * 2, "invalid_step", None),
-    "two stalls need another hold": (RAMP, f"{STALLS}, confirm 30, confirm 30", "ceiling", 30),
-    "four stalls need four holds": (
-        RAMP,
-        f"{STALLS}, confirm 30 stalled, confirm 30 stalled" + ", confirm 26" * 4,
-        "bracketed",
-        26,
-    ),
-    "a margin between two holds": (
-        RAMP,
-        f"{STALLS}, confirm 30, confirm 30 fsync, confirm 30, confirm 30",
-        "ceiling",
-        30,
-    ),
-    "one fill": (QUARTERS, "confirm 3", "ceiling", 3),
-    "fill with a shortage": (QUARTERS, "confirm 3 short", "shortfall", 3),
-    "fill that misses": (QUARTERS, "confirm 3 missed, confirm 2 margin, confirm 1, confirm 1", "near_gate", 1),
-    "lowest level held before it stalled": (
-        QUARTERS,
-        "confirm 3 margin, confirm 2 margin, confirm 1 margin, confirm 0" + ", confirm 0 stalled" * 2,
-        "unconfirmed",
-        None,
-    ),
-    "a compaction after every second hold": (
-        RAMP,
-        f"{UP_TO_20}, confirm 20 stalled, confirm 20, confirm 20, confirm 20 stalled, confirm 16, confirm 16",
-        "bracketed",
-        16,
-    ),
-    "large rises": (LARGE, "rise 5 easy, rise 14 easy, rise 23 easy, rise 28 easy, confirm 30", "ceiling", 30),
-    "too slow for a large rise": (
-        LARGE,
-        "rise 5 easy, rise 14 slower, rise 19, rise 24, rise 29, confirm 30",
-        "ceiling",
-        30,
-    ),
-    "no large rise for other load": (RAMP, "rise 15 easy, rise 20 easy, rise 25 easy, confirm 30", "ceiling", 30),
-    "no large rise after a miss": (
-        LARGE,
-        "rise 5 easy, rise 14 missed, rise 9 easy, rise 14 easy, rise 19 easy, rise 24 easy, rise 29 easy, confirm 30",
-        "ceiling",
-        30,
-    ),
-    "no large rise after a margin": (
-        LARGE,
-        "rise 5 fsync, rise 5 easy, rise 10 easy, rise 15 easy, rise 20 easy, rise 25 easy, confirm 30",
-        "ceiling",
-        30,
-    ),
-    "slow fsync in a large rise": (
-        LARGE,
-        "rise 5 easy, rise 14 fsync, rise 9, rise 14 fsync, confirm 9, confirm 9",
-        "near_gate",
-        9,
-    ),
-    "margin where a large rise missed": (
-        LARGE,
-        "rise 5 easy, rise 14 missed, rise 9, rise 14 fsync, confirm 9, confirm 9",
-        "near_gate",
-        9,
-    ),
-    "large rise over the limit": (LARGE, "rise 5 easy, rise 14 margin, rise 9 easy, confirm 9", "near_gate", 9),
-    "election in a large rise": (LARGE, "rise 5 easy, rise 14 election, confirm 5", "near_gate", 5),
+    "a hold is not measured": (FILL, "confirm 7 invalid, confirm 7 invalid, confirm 6", "invalid_step", 6),
+    "one fill": (FILL, "confirm 7", "ceiling", 7),
+    "fill with a shortage": (FILL, "confirm 7 short", "shortfall", 7),
+    "fill that misses": (FILL, "confirm 7 missed, confirm 6 margin, confirm 5, confirm 5", "near_gate", 5),
+    "no fill is good": (FILL, ", ".join(f"confirm {level} margin" for level in range(7, -1, -1)), "near_gate", None),
 }
 
 
@@ -163,16 +113,32 @@ def test_scripted_outcomes_give_the_expected_trials_and_end(name):
     assert (stop.reason, stop.confirmed_level) == (reason, level)
 
 
-def test_only_cpu_and_the_api_have_large_rises():
-    assert make_cpu_search(4).ramp.rules.has_large_rises
-    assert make_api_search().ramp.rules.has_large_rises
-    assert not QUARTERS.rules.has_large_rises
+@pytest.mark.parametrize(
+    ("script", "length_s", "needs_watch"),
+    [
+        ("confirm 7 one", 30, False),
+        ("confirm 7 stalled, confirm 7, confirm 7", 32, False),
+        ("confirm 7 missed", 120, True),
+        ("confirm 7 missed, confirm 6", 120, False),
+        ("confirm 7 margin", 120, False),
+    ],
+)
+def test_next_hold_earns_what_is_lacking_and_a_miss_is_followed_by_a_watch(script, length_s, needs_watch):
+    _, choice = follow_script(script, FILL)
+    assert (choice.length_s, choice.needs_watch) == (length_s, needs_watch)
 
 
-def test_search_gives_up_at_a_quarter_of_its_highest_good_level():
+def test_search_that_runs_alone_holds_for_300_s():
+    trials = []
+    while isinstance(choice := choose_next_trial(FILL, HOLD_S, trials, is_alone=True), NextTrial):
+        trials.append(make_trial(FILL, choice, "good", len(trials)))
+    assert ([trial.held_s for trial in trials], choice.confirmed_level) == ([120, 120, 60], 7)
+
+
+def test_search_gives_up_after_eight_levels():
     levels = tuple(RampLevel(100 * 1.25 ** (level / 5), {"level": level}) for level in range(41))
     ramp = replace(RAMP, levels=levels, rules=SearchRules(0.25, first_level=39))
-    script = "rise 39, " + ", ".join(f"confirm {level} missed" for level in (40, 36, 32, 24, 8))
+    script = "rise 39, " + ", ".join(f"confirm {level} missed" for level in range(40, 0, -5))
     _, stop = follow_script(script, ramp)
     assert (stop.reason, stop.confirmed_level) == (RampStopReason.UNCONFIRMED, None)
 
@@ -185,36 +151,19 @@ def test_confirmation_rests_on_the_mean_of_both_saturated_tries(tries, mean):
     assert LEVELS[choose_next_trial(RATE, HOLD_S, trials).level].value == pytest.approx(0.9 * mean, rel=0.03)
 
 
-def test_confirmation_that_fell_far_behind_is_followed_by_one_below_its_throughput():
-    trials, choice = follow_script(SATURATED, RATE)
-    trials.append(make_trial(RATE, choice, "saturated", 4, achieved=160))
-    assert LEVELS[choose_next_trial(RATE, HOLD_S, trials).level].value == pytest.approx(0.9 * 160, rel=0.03)
-
-
-def test_shortage_during_a_stall_is_not_the_answer():
-    first = choose_next_trial(QUARTERS, HOLD_S, ())
-    trial = make_trial(QUARTERS, first, "short", 0, has_stall=True, is_transient=True)
-    assert choose_next_trial(QUARTERS, HOLD_S, [trial]) == first
-
-
-def test_i12_server_that_misses_a_few_in_every_trial_gets_no_answer():
-    trials = [replace(IDLE, missed=3)]
-    while isinstance(choice := choose_next_trial(QUARTERS, HOLD_S, trials), NextTrial):
-        trials.append(make_trial(QUARTERS, choice, "good", len(trials), missed=2))
-    assert (choice.reason, choice.confirmed_level) == (RampStopReason.UNCONFIRMED, None)
-    assert "9 of 770 requests missed" in choice.detail
-
-
-@pytest.mark.parametrize(("held_s", "level"), [(30.0, 2), (0.0, 1)])
-def test_fill_that_was_killed_before_its_hold_goes_down_further(held_s, level):
-    trial = make_trial(QUARTERS, choose_next_trial(QUARTERS, HOLD_S, ()), "margin", 0, achieved=None, held_s=held_s)
-    assert choose_next_trial(QUARTERS, HOLD_S, [trial]).level == level
+def test_i12_level_fails_if_one_server_misses_although_all_together_earn_their_credit():
+    trials, choice = [], choose_next_trial(FILL, HOLD_S, ())
+    while choice.level == 7:
+        credit = dict.fromkeys("abcd", choice.length_s) | {"e": -2 * choice.length_s}
+        trials.append(make_trial(FILL, choice, "one", len(trials), credit=credit))
+        choice = choose_next_trial(FILL, HOLD_S, trials)
+    assert (len(trials), choice.level, choice.needs_watch) == (2, 6, True)
 
 
 def test_fill_that_misses_on_its_way_goes_below_what_it_reached():
-    first = choose_next_trial(QUARTERS, HOLD_S, ())
-    trial = make_trial(QUARTERS, first, "missed", 0, achieved=0.7 * QUARTERS.levels[-1].value)
-    assert choose_next_trial(QUARTERS, HOLD_S, [trial]).level == 1
+    first = choose_next_trial(FILL, HOLD_S, ())
+    trial = make_trial(FILL, first, "missed", 0, achieved=0.7 * FILL.levels[-1].value)
+    assert choose_next_trial(FILL, HOLD_S, [trial]).level == 4
 
 
 @pytest.mark.parametrize(
@@ -233,10 +182,10 @@ def test_used_up_budget_gives_no_answer(ramp, detail):
 def search_randomly(seed):
     """Return a ramp, trials with outcomes that follow no model, and the end of the search."""
     rng = random.Random(seed)
-    ramp = rng.choice((make_cpu_search(rng.choice((2, 128))).ramp, make_api_search().ramp, QUARTERS))
+    ramp = rng.choice((make_cpu_search(rng.choice((2, 128))).ramp, make_api_search().ramp, FILL))
     budget = rng.choice((None, None, 900 * ramp.levels[-1].value))
     ramp = replace(ramp, rules=replace(ramp.rules, load_budget=budget))
-    weights = (rng.choice((5, 20, 60)), rng.choice((0, 30)), 1, 0.3, 0.3, 4, 1, 0.3, 1, 1, 0.3, 1)
+    weights = (rng.choice((5, 20, 60)), 3, 1, 0.3, 0.3, 3, 1, 1, 1, 1, 0.3, 1)
     trials = []
     while isinstance(choice := choose_next_trial(ramp, HOLD_S, trials), NextTrial):
         (result,) = rng.choices(tuple(RESULTS), weights)
@@ -271,21 +220,18 @@ def test_no_level_runs_at_or_above_a_margin_again_except_once_after_a_stall(sear
 def test_i4_no_rise_exceeds_the_growth_from_a_good_level(searches):
     for ramp, trials, _ in searches:
         allowed = ramp.levels[ramp.rules.first_level].value
-        has_missed = False
         for trial in trials:
             assert trial.value <= allowed
-            has_missed |= trial.outcome in (TrialOutcome.MISSED, TrialOutcome.MARGIN)
             if trial.is_good:
-                growth = 1.5 if trial.p99_s == 0.1 and not has_missed else 1.25
                 next_level = ramp.levels[min(trial.level + 1, len(ramp.levels) - 1)]
-                allowed = max(allowed, trial.value * growth * 1.02, next_level.value)
+                allowed = max(allowed, trial.value * 1.25 * 1.02, next_level.value)
 
 
 def test_i2_no_search_exceeds_its_ceiling_or_its_budgets(searches):
     for ramp, trials, _ in searches:
         assert all(0 <= trial.level < len(ramp.levels) for trial in trials)
         assert len(trials) <= ramp.max_steps
-        used = sum(trial.value * compute_trial_s(trial.purpose, HOLD_S) for trial in trials)
+        used = sum(trial.value * trial.held_s for trial in trials)
         assert used <= (ramp.rules.load_budget or used)
 
 
@@ -293,10 +239,9 @@ def test_i12_answer_rests_on_full_confirmations_below_every_margin(searches):
     answered = [(ramp, trials, stop.confirmed_level) for ramp, trials, stop in searches if stop.confirmed_level]
     assert len(answered) > len(searches) / 3
     for _, trials, level in answered:
-        at_level = [trial for trial in trials if trial.level == level]
-        last_miss = max((trial.step for trial in at_level if trial.outcome is TrialOutcome.MISSED), default=-1)
-        purposes = [trial.purpose for trial in at_level if trial.is_good and trial.step > last_miss]
-        assert TrialPurpose.CONFIRM in purposes
+        holds = [trial for trial in trials if (trial.level, trial.purpose) == (level, TrialPurpose.CONFIRM)]
+        assert holds[-1].is_good
+        assert sum(hold.held_s - PRICE_S * hold.total_missed for hold in holds) >= HOLD_S
         margins = [trial for trial in trials if trial.outcome is TrialOutcome.MARGIN]
         assert all(trial.level > level or trial is find_retried_margin(trials) for trial in margins)
 

@@ -147,7 +147,7 @@ def test_i4_run_with_load_that_no_guard_saw_does_not_pass():
     scenario = start_scenario().run_until(Stage.STARTING).report_created().report_finished(NODE)
     while scenario.state.arrivals_until_s is not None:
         scenario.run_seconds(1)
-    scenario.report_proofs().start_load().finish_load().finish_run()
+    scenario.report_proofs().finish_search().finish_run()
     assert scenario.exit_code == ExitCode.INCONCLUSIVE
 
 
@@ -156,7 +156,7 @@ def test_margin_before_the_load_appears_does_not_cost_the_answer():
     scenario.run_seconds(4, unanswered={READY_SIGNAL}).tick()
     while scenario.state.arrivals_until_s is not None:
         scenario.report_proofs(NODE).run_seconds(1)
-    scenario.prove_early_end().start_load().finish_load().finish_run()
+    scenario.prove_early_end().finish_search().finish_run()
     assert scenario.list_trials()[1].outcome is TrialOutcome.MARGIN
     assert scenario.exit_code == ExitCode.PASS
 

@@ -23,7 +23,7 @@ def record_windows(*windows, to_s=math.inf, **fields):
 
 def test_only_windows_that_start_in_the_trial_count():
     windows = [make_window(second, errors=1) for second in (9, 10, 11, 12)]
-    assert record_windows(*windows, to_s=12.0).most_misses == 2
+    assert record_windows(*windows, to_s=12.0).total_misses == 2
     assert RequestLog().add_windows(windows, math.inf).servers == {}
 
 
@@ -33,18 +33,18 @@ def test_each_server_has_its_own_misses_and_first_error_but_a_stall_spans_all():
         make_window(10, server="b", timeouts=1),
         make_window(11, timeouts=1, first_error="timeout"),
     )
-    assert (log.most_misses, log.servers["a"].first_error, log.has_stall) == (2, "500", True)
+    assert (log.total_misses, log.servers["a"].first_error, log.has_stall) == (3, "500", True)
 
 
 def test_reads_of_all_verbs_count_together_and_only_where_they_are_judged():
     windows = (make_window(10, verb=ProbeVerb.GET, errors=2), make_window(10, verb=ProbeVerb.LIST, errors=1))
-    assert record_windows(*windows).most_misses == 0
+    assert record_windows(*windows).total_misses == 0
     reads = record_windows(*windows, judged=RequestType.READS)
-    assert (reads.most_misses, reads.has_stall) == (3, True)
+    assert (reads.total_misses, reads.has_stall) == (3, True)
 
 
 def test_success_above_a_stricter_objective_is_a_miss():
-    assert record_windows(make_window(10, SLOW), objective=Objective(0.5, 0.99)).most_misses == 4
+    assert record_windows(make_window(10, SLOW), objective=Objective(0.5, 0.99)).total_misses == 4
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_success_above_a_stricter_objective_is_a_miss():
 )
 def test_margin_needs_four_slow_seconds_without_a_fast_one_between(seconds, server):
     log = record_windows(*(make_window(10 + number, latencies_s) for number, latencies_s in enumerate(seconds)))
-    assert (log.find_slow_server(), log.most_misses) == (server, 0)
+    assert (log.find_slow_server(), log.total_misses) == (server, 0)
 
 
 def test_i4_skipped_requests_and_silence_are_unknown():

@@ -114,8 +114,8 @@ def test_a_large_node_gets_the_time_to_fill_its_memory(plan_phase):
 
 def test_a_memory_level_waits_only_for_its_own_fill(plan_phase):
     ramp = plan_phase("from: memory", size_nodes(memory_bytes=400 * GIB))[1].ramps["memory"]
-    warm_ups_s = {level.value / GIB: level.warm_up_s for level in ramp.levels}
-    assert (warm_ups_s[75], warm_ups_s[150], warm_ups_s[300]) == (64, 75, None)
+    warm_ups_s = {round(level.value / GIB): level.warm_up_s for level in ramp.levels}
+    assert (warm_ups_s[63], warm_ups_s[192], warm_ups_s[300]) == (64, 96, None)
     assert ramp.fills_memory
 
 
@@ -126,7 +126,7 @@ def test_a_memory_level_keeps_the_written_warm_up(plan_phase):
 
 def test_an_absolute_ceiling_is_lowered_to_what_the_node_can_spare(plan_phase):
     _, plan = plan_phase(f"{ON_WORKERS}, kind: memory, ramp: {{to: 64GiB}}")
-    assert [level.value / GIB for level in plan.ramps["p"].levels] == [2, 4, 6, 8]
+    assert [round(level.value / GIB, 1) for level in plan.ramps["p"].levels[-3:]] == [5.1, 6.4, 8]
 
 
 @pytest.mark.parametrize(

@@ -129,7 +129,7 @@ def test_every_kind_has_a_provisional_answer_from_its_journal_records(tmp_path, 
 def test_status_shows_the_trial_and_not_the_spare_steps():
     journal = build_search_journal("limited", records=list_records_until(35.0))
     text = " ".join(render_status(journal, 35.0).split())
-    assert "cpu: trial 2: rising to 4.65 cores; good at 3.12 cores, ceiling 8 cores; about" in text
+    assert "cpu: trial 2: rising to 3.92 cores; good at 3.12 cores, ceiling 8 cores; about" in text
     assert "at most" not in text
     assert not build_search_report("limited").search_status
 
@@ -181,4 +181,6 @@ def test_time_left_counts_the_time_that_a_level_takes_to_wind_down():
     )
     tracker = SearchTracker()
     tracker.apply_record(JournalRecord(0.0, "note.Plan", encode_value(replace(plan, ramps={"cpu": ramp}))))
-    assert tracker.searches["cpu"].estimate_remaining_s(0.0) == pytest.approx(estimate_search_s(ramp, plan.steps[0]))
+    assert tracker.searches["cpu"].estimate_remaining_s(0.0) == pytest.approx(
+        estimate_search_s(ramp, plan.steps[0], is_alone=True)
+    )

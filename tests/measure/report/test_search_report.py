@@ -164,7 +164,7 @@ def test_gate_names_the_level_and_a_run_with_a_lower_ceiling():
     report = build_search_report("gate")
     text = flatten(render_screen_report(report))
     assert report.exit_code == 99
-    assert "STOPPED at 4.65 cores: The API server on cp-1 was unready for 3 s." in text
+    assert "STOPPED at 3.92 cores: The API server on cp-1 was unready for 3 s." in text
     assert "CPU FAIL, no answer: 3.12 cores held 8 s, unconfirmed Memory" in text
     assert "load was stopped" not in text
     assert "stressor run capacity --set cpu.ramp.to=3.12 --inventory lab.yaml" in text

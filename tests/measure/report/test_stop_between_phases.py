@@ -60,10 +60,10 @@ def test_i12_breach_before_the_idle_check_has_passed_fails_the_search():
     assert (first.verdict, first.was_stopped) == (Verdict.FAIL, True)
 
 
-def test_i12_search_without_its_own_check_has_an_answer_only_after_a_later_good_trial():
+def test_i12_search_without_its_own_check_has_an_answer_only_after_a_later_watch():
     both = ("first", "second")
     first, second = build_report(to_journal(simulate(float("inf"), both))).phases
     assert (first.verdict, first.capacity.search.trials[-1].purpose) == (Verdict.PASS, TrialPurpose.CONFIRM)
-    confirmation, check = second.capacity.search.trials[-2:]
-    for broken_s, verdict in ((confirmation.from_s + 5.0, Verdict.UNKNOWN), (check.from_s + 1.0, Verdict.PASS)):
+    check = second.capacity.search.trials[-1]
+    for broken_s, verdict in ((check.from_s + 1.0, Verdict.UNKNOWN), (float("inf"), Verdict.PASS)):
         assert build_report(to_journal(simulate(broken_s, both))).phases[0].verdict is verdict

@@ -1,32 +1,36 @@
-"""Check that the cluster meets the objective without load: before the first search, after one with a miss or a margin,
-and after the last.
+"""Watch the cluster without load, until its credit decides: before the first search, after a level that missed, and
+after a search.
 
-A cluster that misses it while idle gets no load. One that misses it afterwards has no valid answer.
+Each watch must earn its own shortest length. After load, the run must also have its credit. A cluster in debt fails,
+and one that cannot earn enough in time cannot be told. Either way it gets no load, and has no valid answer.
 """
 
+import math
 from dataclasses import replace
 
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.base.model.outcomes import Verdict
-from stressor.base.model.plans import Step
+from stressor.base.model.plans import RampStop, RampStopReason, Step
 from stressor.engine.controller import effects as fx
 from stressor.engine.controller import proving
-from stressor.engine.controller.capacity.search import describe_counts
-from stressor.engine.controller.capacity.state import QUIET_S, CapacityState, RunningTrial
+from stressor.engine.controller.capacity import credit
+from stressor.engine.controller.capacity.request_log import RequestLog
+from stressor.engine.controller.capacity.search import describe_counts, sum_run_credit
+from stressor.engine.controller.capacity.state import CapacityState, RunningTrial
 from stressor.engine.controller.capacity.step_state import compute_probe_wait_s
 from stressor.engine.controller.capacity.trial import (
     add_request_counts,
-    describe_excess_misses,
+    compute_allowance_per_s,
+    compute_credit,
+    describe_misses,
     find_capacity_ramp,
     is_check_reusable,
     list_probe_gaps,
     open_request_log,
-    plan_trial,
 )
-from stressor.engine.controller.capacity.trial_limits import TRIES, compute_long_idle_check_s
 from stressor.engine.controller.dependencies import skip_current_phase
 from stressor.engine.controller.probe_grants import MAX_BASELINE_DELAY_S
-from stressor.engine.controller.spare_steps import take_over_cool_down
+from stressor.engine.controller.spare_steps import drop_steps, list_spare_steps, take_over_cool_down
 from stressor.engine.controller.state import RunState, Stage
 from stressor.engine.controller.stop import Decision
 
@@ -86,76 +90,98 @@ def _reuse_check(state: RunState, phase: str) -> Decision:
 
 
 def _begin_check(state: RunState, phase: str, purpose: TrialPurpose, hold_s: float, at_s: float) -> Decision:
-    running = plan_trial(state.plan, phase, purpose, hold_s)
+    running = RunningTrial(phase, purpose, credit.compute_shortest_s(purpose, hold_s))
     requests = open_request_log(state.plan, phase, at_s + _SWITCH_S)
-    has_stalled = purpose is TrialPurpose.IDLE_AFTER and state.capacity.has_search_stalled
-    capacity = CapacityState(hold_s=hold_s, running=running, requests=requests, has_search_stalled=has_stalled)
-    state = replace(state, capacity=capacity)
-    return state, (
-        fx.RecordDecision(phase, f"checking the idle cluster for {running.length_s:g} s", next_purpose=purpose),
+    capacity = (
+        state.capacity
+        if state.capacity.paused
+        else CapacityState(hold_s=hold_s, idle_problem=state.capacity.idle_problem)
     )
+    state = replace(state, capacity=replace(capacity, running=running, requests=requests, needs_idle_after=False))
+    need_s = _compute_need_s(state, running, {})
+    return state, (fx.RecordDecision(phase, f"checking the idle cluster for {need_s:.0f} s", next_purpose=purpose),)
+
+
+def _sum_credit(state: RunState, phase: str, own: credit.Credit) -> credit.Credit:
+    """A search that is paused counts up to its next level."""
+    loaded = credit.sum_load_credit(state.capacity.trials, state.search.level)
+    return credit.add_credits((sum_run_credit(state, phase), loaded, own))
+
+
+def _compute_need_s(state: RunState, running: RunningTrial, own: credit.Credit) -> float:
+    """Earlier credit must not hide harm that outlasts the load, so the watch needs some of its own."""
+    hold_s = state.capacity.hold_s
+    is_in_doubt = running.purpose is TrialPurpose.IDLE_AFTER or state.capacity.idle_problem
+    goal_s = credit.RUN_HOLDS * hold_s if is_in_doubt else 0.0
+    own_need_s = credit.compute_need_s(own, credit.compute_shortest_s(running.purpose, hold_s))
+    return max(own_need_s, credit.compute_need_s(_sum_credit(state, running.phase, own), goal_s))
 
 
 def _advance_trial(state: RunState, running: RunningTrial, at_s: float) -> Decision:
-    trial = _judge_if_over(state, running, at_s)
-    if trial is None:
+    span = (state.capacity.requests.from_s, state.capacity.requests.from_s + running.length_s)
+    # The slowest requests are reported last.
+    is_reported = min(state.search.probe_until_s.values(), default=0.0) >= span[1]
+    if not is_reported and at_s < span[1] + compute_probe_wait_s(state.plan):
         return state, ()
-    trials = (*state.capacity.trials, trial)
-    decision = fx.RecordDecision(running.phase, _describe_trial(trial), trial=trial)
+    earned = compute_credit(state, running.phase, running.length_s, span)
+    trial = add_request_counts(state, SearchTrial(running.purpose, IDLE_LEVEL, 0.0, TrialOutcome.GOOD), span)
+    trial, need_s = replace(trial, credit=earned), _compute_need_s(state, running, earned)
+    left_s = credit.compute_watch_limit_s(state.plan.steps, state.plan.ramps) - state.watched_s - running.length_s
+    gap = next(list_probe_gaps(state, running, span), "")
+    if debt := _describe_debt(state, running):
+        trial = replace(trial, outcome=TrialOutcome.MISSED, detail=debt)
+    elif gap and (left_s < 1 or running.length_s >= state.capacity.hold_s):
+        trial = replace(trial, outcome=TrialOutcome.INVALID, detail=gap, credit={})
+    elif need_s > 0 and left_s < 1:
+        detail = f"{describe_counts(trial)}; showing the objective would take another {need_s:.0f} s without a miss"
+        trial = replace(trial, outcome=TrialOutcome.INVALID, detail=detail)
+    elif need_s > 0 or gap:
+        shortest_s = credit.compute_shortest_s(running.purpose, state.capacity.hold_s)
+        added_s = min(shortest_s if gap else math.ceil(need_s), shortest_s, left_s)
+        running = replace(running, length_s=running.length_s + added_s)
+        return replace(state, capacity=replace(state.capacity, running=running)), ()
+    return _end_watch(state, running, trial, at_s)
+
+
+def _describe_debt(state: RunState, running: RunningTrial) -> str:
+    """Only misses can fail a cluster. Unmeasured requests cannot (I11)."""
+    requests, own = state.capacity.requests, compute_credit(state, running.phase, running.length_s)
+    debt_s = max(credit.compute_debt_s(own), credit.compute_debt_s(_sum_credit(state, running.phase, own)))
+    if not requests.total_misses or debt_s * compute_allowance_per_s(state, running.phase) < credit.MAX_DEBT_MISSES:
+        return ""
+    return describe_misses(requests, f"in {running.length_s:g} s without load")
+
+
+def _end_watch(state: RunState, running: RunningTrial, trial: SearchTrial, at_s: float) -> Decision:
+    capacity, decision = state.capacity, fx.RecordDecision(running.phase, _describe_trial(trial), trial=trial)
+    state = replace(state.add_credit(running.phase, trial.credit or {}), watched_s=state.watched_s + running.length_s)
     if running.purpose is TrialPurpose.IDLE_AFTER and state.upcoming_steps:
         # The check does not count as part of the cool-down.
         state = replace(state, stage_since_s=at_s - _compute_rest_s(state))
+    if trial.is_good and capacity.paused:
+        capacity = replace(capacity, running=capacity.paused, paused=None, requests=RequestLog())
+        decision = replace(decision, next_purpose=TrialPurpose.CONFIRM, next_level=state.search.level)
+        return replace(state, capacity=capacity), (decision,)
     if trial.is_good:
-        return replace(state, capacity=CapacityState(passed_idle=trials, idle_phase=running.phase)), (decision,)
-    if len(trials) < TRIES:
-        return _repeat_check(state, running, trials, at_s), (decision,)
+        return replace(state, capacity=CapacityState(passed_idle=(trial,), idle_phase=running.phase)), (decision,)
     state = replace(state, capacity=CapacityState(idle_problem=trial.detail))
-    if running.purpose is TrialPurpose.IDLE_AFTER:
-        state, skipped = _withdraw_answer(state, at_s)
-    else:
-        state, skipped = _skip_search(state, trials, at_s)
+    if running.purpose is TrialPurpose.IDLE_BEFORE:
+        state, skipped = _skip_search(state, trial, at_s)
+        return state, (decision, *skipped)
+    if capacity.paused:
+        spare, stop = list_spare_steps(state), RampStop(RampStopReason.UNCONFIRMED, _describe_trial(trial))
+        state, decision = drop_steps(state, spare), replace(decision, dropped_steps=len(spare), stop=stop)
+    # Phases that need the search are skipped.
+    verdicts = list(state.verdicts)
+    verdicts[state.step.index] = Verdict.FAIL if trial.outcome is TrialOutcome.MISSED else Verdict.UNKNOWN
+    state, skipped = proving.prepare_next_step(replace(state, verdicts=tuple(verdicts)), at_s)
     return state, (decision, *skipped)
 
 
-def _repeat_check(state: RunState, running: RunningTrial, trials: tuple[SearchTrial, ...], at_s: float) -> RunState:
-    capacity = state.capacity
-    if capacity.has_search_stalled and trials[-1].has_stall:
-        # The stalls recur, and without load. The confirmation may have fallen between them, as a short try would (I12).
-        running = replace(running, length_s=compute_long_idle_check_s(capacity.hold_s))
-    # The pause keeps one stall from failing both tries.
-    requests = open_request_log(state.plan, running.phase, at_s + QUIET_S)
-    return replace(state, capacity=replace(capacity, trials=trials, running=running, requests=requests))
-
-
-def _judge_if_over(state: RunState, running: RunningTrial, at_s: float) -> SearchTrial | None:
-    requests = state.capacity.requests
-    end_s = requests.from_s + running.length_s
-    trial = SearchTrial(running.purpose, IDLE_LEVEL, 0.0, TrialOutcome.GOOD)
-    if miss := describe_excess_misses(requests, running):
-        trial = add_request_counts(state, trial, (requests.from_s, min(at_s, end_s)))
-        return replace(trial, outcome=TrialOutcome.MISSED, detail=miss)
-    # The slowest requests are reported last.
-    is_reported = min(state.search.probe_until_s.values(), default=0.0) >= end_s
-    if not is_reported and at_s < end_s + compute_probe_wait_s(state.plan):
-        return None
-    span = (requests.from_s, end_s)
-    trial = add_request_counts(state, trial, span)
-    if gap := next(list_probe_gaps(state, running, span), ""):
-        return replace(trial, outcome=TrialOutcome.INVALID, detail=gap)
-    return trial
-
-
-def _withdraw_answer(state: RunState, at_s: float) -> Decision:
-    """Phases that need the search are skipped."""
-    verdicts = list(state.verdicts)
-    verdicts[state.step.index] = Verdict.UNKNOWN
-    return proving.prepare_next_step(replace(state, verdicts=tuple(verdicts)), at_s)
-
-
-def _skip_search(state: RunState, trials: tuple[SearchTrial, ...], at_s: float) -> Decision:
-    has_failed = all(trial.outcome is TrialOutcome.MISSED for trial in trials)
+def _skip_search(state: RunState, trial: SearchTrial, at_s: float) -> Decision:
+    has_failed = trial.outcome is TrialOutcome.MISSED
     cause = "missed the objective" if has_failed else "could not be judged"
-    reason = f"the idle cluster {cause}: {trials[-1].detail}"
+    reason = f"the idle cluster {cause}: {trial.detail}"
     verdicts, skip = skip_current_phase(state.plan, state.verdicts, reason)
     if has_failed:
         verdicts, skip = (*verdicts[:-1], Verdict.FAIL), replace(skip, has_failed=True)

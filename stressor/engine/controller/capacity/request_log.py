@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from stressor.base.common.request_results import RequestType, ServerRequests
+from stressor.base.common.search_results import Stall
 from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective
 from stressor.base.model.signals import ProbeWindow
 from stressor.base.objective.misses import count_misses, get_request_type
@@ -50,10 +51,6 @@ class RequestLog:
     servers: Mapping[str, ServerLog] = field(default_factory=dict)
 
     @property
-    def most_misses(self) -> int:
-        return max((log.missed for log in self.servers.values()), default=0)
-
-    @property
     def total_misses(self) -> int:
         return sum(log.missed for log in self.servers.values())
 
@@ -83,12 +80,19 @@ class RequestLog:
 
     def _find_burst(self) -> list[float]:
         """Return the times of the first misses that came together, or none."""
-        times_s = sorted(at_s for log in self.servers.values() for at_s in log.miss_times_s)
-        for first_s in times_s:
-            burst_s = [at_s for at_s in times_s if first_s <= at_s <= first_s + STALL_SPAN_S]
-            if len(burst_s) >= STALL_MISSES:
-                return burst_s
-        return []
+        return next(iter(self._list_bursts()), [])
+
+    def _list_bursts(self) -> list[list[float]]:
+        return _group_times([at_s for log in self.servers.values() for at_s in log.miss_times_s], STALL_MISSES)
+
+    def has_judged_burst(self, misses: int) -> bool:
+        """Return whether this many of the judged requests missed together."""
+        return bool(_group_times([at_s for log in self.servers.values() for at_s in log.judged_miss_times_s], misses))
+
+    def list_stalls(self) -> tuple[Stall, ...]:
+        """The requests of a stall's last second are answered in time, so it lasted longer than its misses."""
+        bursts = self._list_bursts() if self.has_stall else []
+        return tuple(Stall(burst[0], round(burst[-1] - burst[0] + self.objective.within_s, 1)) for burst in bursts)
 
     def add_windows(self, windows: Iterable[ProbeWindow], to_s: float) -> RequestLog:
         """Add the windows that start before `to_s`."""
@@ -132,10 +136,6 @@ class RequestLog:
             judged_miss_times_s=log.judged_miss_times_s + (windows[0].from_s,) * missed,
         )
 
-    def list_miss_times_s(self) -> list[float]:
-        """Return the time of each judged request that missed."""
-        return [at_s for log in self.servers.values() for at_s in log.judged_miss_times_s]
-
     def find_slow_server(self) -> str:
         """Return a server that reached the safety margin, or ""."""
         for server, log in self.servers.items():
@@ -146,3 +146,14 @@ class RequestLog:
     def count_server_requests(self, server: str, span: Span) -> ServerRequests:
         windows = self.servers.get(server, ServerLog()).windows
         return count_requests(server, windows, [span], self.judged, self.objective)
+
+
+def _group_times(times_s: Iterable[float], least: int) -> list[list[float]]:
+    """Return the groups of at least so many times that lie within STALL_SPAN_S. No time is in two groups."""
+    remaining, groups = sorted(times_s), []
+    while remaining:
+        group = [at_s for at_s in remaining if at_s <= remaining[0] + STALL_SPAN_S]
+        if len(group) >= least:
+            groups.append(group)
+        remaining = remaining[len(group) if len(group) >= least else 1 :]
+    return groups

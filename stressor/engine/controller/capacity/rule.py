@@ -1,42 +1,32 @@
 """Choose the next trial of a capacity search, which finds the highest load that meets the objective.
 
-Short trials rise until the cluster falls behind, and a full-length one confirms a level below that. The search is
-written as a generator that yields each trial and receives its result. `choose_next_trial` replays all results so far,
-so it is a pure function (I9).
+Short rises only steer. A level is the answer once its holds have earned enough `credit`, so a stall costs time instead
+of load. The search is written as a generator that yields each trial and receives its result. `choose_next_trial`
+replays all results so far, so it is a pure function (I9).
 """
 
 import math
 from collections.abc import Generator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from statistics import mean
 
-from stressor.base.common.search_results import (
-    IDLE_LEVEL,
-    SearchTrial,
-    TrialOutcome,
-    TrialPurpose,
-    list_good_trials_since_miss,
-)
-from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, Ramp, RampStop, RampStopReason, SearchRules
+from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
+from stressor.base.model.plans import Ramp, RampStop, RampStopReason, SearchRules
 from stressor.base.model.signals import GateAction
+from stressor.engine.controller.capacity import credit
 from stressor.engine.controller.capacity.levels import format_level
-from stressor.engine.controller.capacity.trial_limits import TRIES, compute_trial_s, get_provable_share
 from stressor.engine.controller.quorum import LEADER_CHANGES_SIGNAL
 
 SERVED_SHARE = 0.9
 """Of the measured throughput. A queue needs this much spare capacity to stay short."""
-RETREAT_SHARES = (0.85, 0.85, 0.7, 0.5)
-"""Of the level that was not confirmed, for each further try. Together they go down to a quarter of the load."""
-FILL_RETREAT_SHARE = 0.75
-"""Of the memory or the pods that a fill had reached when it missed."""
-MAX_EXTRA_HOLDS = 2
-"""A search in which several trials missed, or too many requests in all, holds its level up to this many more times."""
-MAX_HOLDS_IN_A_ROW = 2
-"""Kubernetes compacts etcd every five minutes, which stalls a slow disk. Three holds never fit between two of those."""
-LARGE_RISE_HEADROOM = 10
-"""A large rise follows only a rise whose p99 met the objective this many times over."""
+RETREAT_SHARE, MAX_LEVELS = 0.8, 8
+"""After a level has failed, the search tries this share of what it reached. That goes down to a fifth of the load."""
+TRIES = 2
+"""One burst of errors can fail a rise, or keep a hold from being measured. So that counts only the second time."""
 _DESCENT_RISES = 3
 """Without a good level, the search goes down by this many rises, which about halves the load."""
+_KILL_S = 10.0
+"""Load that a stall ended counts against the budget for this much longer than it was held."""
 _ROUNDING = 1.02
 """A load tool rounds its levels, so one may be slightly above the amount that it stands for."""
 _STOP_REASONS = {
@@ -49,12 +39,17 @@ _STOP_REASONS = {
 
 @dataclass(frozen=True, slots=True)
 class NextTrial:
-    """`good` and `bad` are the levels that bound the answer so far."""
+    """`good` and `bad` are the levels that bound the answer so far.
+
+    `needs_watch`: the last level missed, so the run must first show that the cluster does not miss without load.
+    """
 
     level: int
     purpose: TrialPurpose
+    length_s: float
     good: int | None = None
     bad: int | None = None
+    needs_watch: bool = False
 
 
 type _Trials[T] = Generator[NextTrial, SearchTrial, T]
@@ -69,12 +64,11 @@ class _SearchEndError(Exception):
 
 
 def choose_next_trial(
-    ramp: Ramp, hold_s: float, trials: Sequence[SearchTrial], objective: Objective = DEFAULT_OBJECTIVE
+    ramp: Ramp, hold_s: float, trials: Sequence[SearchTrial], *, is_alone: bool = False
 ) -> NextTrial | RampStop:
-    """Return the trial that follows `trials`, or the end of the search. `hold_s` and `objective` are the phase's."""
+    """Return the trial that follows `trials`, or the end of the search. `hold_s` is the phase's."""
     assert ramp.rules is not None
-    idle = [trial for trial in trials if trial.level == IDLE_LEVEL]
-    search = _Search(ramp, ramp.rules, hold_s, objective, idle).run()
+    search = _Search(ramp, ramp.rules, hold_s, credit.LONE_HOLDS if is_alone else 1).run()
     try:
         next_trial = next(search)
         for trial in trials:
@@ -86,16 +80,11 @@ def choose_next_trial(
     return next_trial
 
 
-def is_fill(ramp: Ramp) -> bool:
-    """Memory and pods pass every lower level on the way to their ceiling, so they start there."""
-    return ramp.stride == 1
-
-
-def find_rise(ramp: Ramp, level: int, size: int = 1) -> int:
-    """Return the level that one rise from `level` reaches, if it adds `size` times the growth."""
+def find_rise(ramp: Ramp, level: int) -> int:
+    """Return the level that one rise from `level` reaches."""
     assert ramp.rules is not None
-    highest_value = ramp.levels[level].value * (1 + size * ramp.rules.growth) * _ROUNDING
-    target = min(level + size * ramp.stride, len(ramp.levels) - 1)
+    highest_value = ramp.levels[level].value * (1 + ramp.rules.growth) * _ROUNDING
+    target = min(level + ramp.stride, len(ramp.levels) - 1)
     while target > level + 1 and ramp.levels[target].value > highest_value:
         target -= 1
     return target
@@ -114,11 +103,6 @@ def list_good_rises(trials: Sequence[SearchTrial]) -> list[SearchTrial]:
     return [trial for trial in trials if trial.purpose is TrialPurpose.RISE and trial.is_good]
 
 
-def _has_miss_or_margin(trial: SearchTrial) -> bool:
-    """A trial can be good although the API stalled, because it allows a few misses."""
-    return trial.outcome in (TrialOutcome.MISSED, TrialOutcome.MARGIN) or trial.has_stall
-
-
 def _find_level_at_most(ramp: Ramp, amount: float) -> int:
     """Return the lowest level if all are higher."""
     return max((index for index, level in enumerate(ramp.levels) if level.value <= amount * _ROUNDING), default=0)
@@ -126,93 +110,74 @@ def _find_level_at_most(ramp: Ramp, amount: float) -> int:
 
 @dataclass(slots=True)
 class _Search:
-    """`limit` is the trial that keeps the search from going higher. `retried` are the outcomes that have had their one
-    more try after a stall. `failed_large_rise` is the level of one that was not good."""
+    """A level needs the credit of `goal_holds`. `limit` is the trial that keeps the search from going higher.
+
+    `planned_load` is the sum of each trial's level times its seconds.
+    """
 
     ramp: Ramp
     rules: SearchRules
     hold_s: float
-    objective: Objective
-    trials: list[SearchTrial]
+    goal_holds: float
+    trials: list[SearchTrial] = field(default_factory=list)
     limit: SearchTrial | None = None
-    confirmed: int | None = None
-    failed_large_rise: int | None = None
-    retried: set[TrialOutcome] = field(default_factory=set)
+    planned_load: float = 0.0
+    has_repeated_margin: bool = False
+    needs_watch: bool = False
 
     def run(self) -> _Trials[RampStop]:
         try:
             level = yield from self._rise()
-            if level is not None:
-                yield from self._confirm_at_or_below(level)
-            yield from self._recheck_throughput()
+            confirmed = None if level is None else (yield from self._hold_at_or_below(level))
         except _SearchEndError as error:
-            if self.confirmed is None:
-                return RampStop(error.reason, str(error))
-        return self._conclude()
+            return RampStop(error.reason, str(error))
+        return self._conclude(confirmed)
 
     def _rise(self) -> _Trials[int | None]:
-        """Return the level to confirm, or None if even the lowest is not good."""
-        level = self.rules.first_level
-        good = None
+        """Return the level to hold, or None if even the lowest is not good."""
+        level, good = self.rules.first_level, None
         while True:
             if level == len(self.ramp.levels) - 1 and not self.rules.is_rate:
                 return level  # No rise follows the ceiling, and there is no throughput to measure.
-            trial = yield from self._measure(level, TrialPurpose.RISE)
+            trial = yield from self._try_rise(level)
             if trial.is_good and trial.shortfall:
                 self.limit = trial
                 return min(level, _find_level_at_most(self.ramp, SERVED_SHARE * self._estimate_throughput(level)))
             if trial.is_good:
-                good = yield from self._rise_fast(trial)
-                level = self._find_usual_rise(good)
+                good, level = level, self._find_next_rise(level)
                 if level == good:
                     return good
-            else:
-                self.limit = trial
-                if good is not None and trial.margin_signal == LEADER_CHANGES_SIGNAL:
-                    return max(0, min(good, level - self.ramp.stride))
-                if good is not None or level == 0:
-                    return good
-                level = max(0, level - _DESCENT_RISES * self.ramp.stride)
-
-    def _rise_fast(self, good: SearchTrial) -> _Trials[int]:
-        """Make large rises while they are safe, and return the last good level. One that fails gets its second try
-        from a usual rise below it."""
-        while self._may_rise_further(good):
-            level = find_rise(self.ramp, good.level, 2)
-            if level == len(self.ramp.levels) - 1 or level == find_rise(self.ramp, good.level):
-                break  # The trial at the ceiling may be a confirmation, which is repeated after a stall.
-            trial = yield from self._run_trial(level, TrialPurpose.RISE)
-            if self._has_passed(trial):
-                good = trial
                 continue
-            self.failed_large_rise = level
-            if trial.outcome is TrialOutcome.MARGIN and self._may_retry(trial):
-                self.retried.add(trial.outcome)
-            elif trial.outcome is TrialOutcome.MARGIN:
-                self.limit = trial
-        return good.level
+            self.limit = trial
+            if good is not None and trial.margin_signal == LEADER_CHANGES_SIGNAL:
+                return max(0, min(good, level - self.ramp.stride))
+            if good is not None or level == 0:
+                return good
+            level = max(0, level - _DESCENT_RISES * self.ramp.stride)
 
-    def _find_usual_rise(self, good: int) -> int:
+    def _try_rise(self, level: int) -> _Trials[SearchTrial]:
+        length_s = credit.compute_shortest_s(TrialPurpose.RISE, self.hold_s)
+        tries = 0
+        while True:
+            trial = yield from self._run_trial(level, TrialPurpose.RISE, length_s)
+            if trial.outcome is TrialOutcome.MARGIN:
+                # A margin at a level that has just failed is no coincidence.
+                if tries or not self._allow_repeat_of_margin(trial):
+                    return trial
+                continue
+            tries += 1
+            if tries == TRIES or (trial.is_good and not trial.shortfall):
+                return trial
+
+    def _find_next_rise(self, good: int) -> int:
         """Return the next level, or `good` if the search may not rise."""
-        level, failed = find_rise(self.ramp, good), self.failed_large_rise
-        if failed is not None and good < failed:
-            below = failed - self.ramp.stride
-            level = min(level, below if good < below else failed)
+        level = find_rise(self.ramp, good)
         if self.limit is None:
             return level
         if self.limit.margin_signal == LEADER_CHANGES_SIGNAL:
             return good  # The next election fires a gate without any warning.
-        # After a margin, a confirmation must be a whole rise lower.
+        # After a margin, a hold must be a whole rise lower.
         return max(good, min(level, self.limit.level - self.ramp.stride))
-
-    def _may_rise_further(self, rise: SearchTrial) -> bool:
-        """A large rise must not overshoot into a gate, so there must be no sign of a limit so far."""
-        if not self.rules.has_large_rises or rise.p99_s is None:
-            return False
-        for trial in self.trials:
-            if _has_miss_or_margin(trial) or (trial.level != IDLE_LEVEL and not self._has_passed(trial)):
-                return False
-        return rise.p99_s * LARGE_RISE_HEADROOM <= self.objective.within_s
 
     def _estimate_throughput(self, level: int) -> float:
         """Average the tries of the level that fell behind. The best short trial often served more than a hold can."""
@@ -221,12 +186,59 @@ class _Search:
         # An overload can lower the throughput. That must cost the answer no more than one rise.
         return max(served, max(trial.achieved or 0.0 for trial in rises) / (1 + self.rules.growth))
 
-    def _confirm_at_or_below(self, level: int) -> _Trials[None]:
-        failure = yield from self._confirm(level)
-        for share in RETREAT_SHARES:
-            if failure is None or not self._can_lower_level_help(failure):
-                return
-            failure = yield from self._confirm(self._choose_lower_level(failure, share))
+    def _hold_at_or_below(self, level: int) -> _Trials[int | None]:
+        """Return the level that earned its credit, if one did."""
+        for _ in range(MAX_LEVELS):
+            failure = yield from self._hold(level)
+            if failure is None:
+                return level
+            self.limit = failure
+            if not self._can_lower_level_help(failure):
+                break
+            if failure.outcome is TrialOutcome.MISSED and failure.total_missed:
+                # With several levels to try, one could fall between the stalls of a cluster that has no capacity (I12).
+                self.needs_watch, self.goal_holds = True, max(self.goal_holds, credit.WARY_HOLDS)
+            level = self._choose_lower_level(failure)
+        return None
+
+    def _hold(self, level: int) -> _Trials[SearchTrial | None]:
+        """Hold the level, in as many steps as its credit takes. Return the trial that failed it, if one did."""
+        # A self-paced fill cannot go on once the node is full. So each counts alone, and only has to stay out of debt.
+        goal_s = 0.0 if self.rules.is_self_paced else self.goal_holds * self.hold_s
+        shortest_s = credit.compute_shortest_s(TrialPurpose.CONFIRM, self.hold_s)
+        holds: list[SearchTrial] = []
+        need_s = goal_s
+        while True:
+            length_s = min(self.hold_s, max(shortest_s, math.ceil(need_s))) if goal_s else self.hold_s
+            trial = yield from self._run_trial(level, TrialPurpose.CONFIRM, length_s)
+            holds.append(trial)
+            if not trial.is_good and not self._allow_resumption(holds):
+                return trial
+            # A small shortfall shows less about the cause than the saturation that ended the rise.
+            if trial.shortfall and (self.limit is None or not self.limit.is_saturated):
+                self.limit = trial
+            need_s = credit.compute_need_s(credit.sum_load_credit(holds if goal_s else [trial], level), goal_s)
+            if trial.is_good and need_s <= 0:
+                return None
+            cost_s = sum(hold.held_s for hold in holds) + need_s - goal_s
+            if cost_s > credit.MAX_COST_HOLDS * self.hold_s if goal_s else len(holds) > TRIES:
+                return _sum_up_failure(holds)
+
+    def _allow_resumption(self, holds: Sequence[SearchTrial]) -> bool:
+        """A stall decides nothing. A queue, steady misses or a limit of the load itself fail the level at once."""
+        trial = holds[-1]
+        if trial.outcome is TrialOutcome.MARGIN:
+            return self._allow_repeat_of_margin(trial)
+        if trial.outcome is TrialOutcome.INVALID:
+            return sum(hold.outcome is TrialOutcome.INVALID for hold in holds) < TRIES
+        return trial.is_transient or trial.is_pace_suspected
+
+    def _allow_repeat_of_margin(self, trial: SearchTrial) -> bool:
+        """One stall or slow fsync is no limit. But a repeated margin could fire the gate, so that is risked once."""
+        if self.rules.has_final_margins or self.has_repeated_margin:
+            return False
+        self.has_repeated_margin = trial.is_transient or trial.is_pace_suspected
+        return self.has_repeated_margin
 
     def _can_lower_level_help(self, failure: SearchTrial) -> bool:
         """A lower cap changes nothing on a node that started no pods, unless the API was the reason."""
@@ -235,155 +247,62 @@ class _Search:
             return False
         return failure.level > 0
 
-    def _choose_lower_level(self, failure: SearchTrial, share: float) -> int:
-        amount = share * failure.value
-        if is_fill(self.ramp):
-            # Killed load reports no size. If it never reached its hold, the next level could overshoot as far.
-            assumed = failure.value if failure.held_s else FILL_RETREAT_SHARE * failure.value
-            amount = FILL_RETREAT_SHARE * (failure.achieved or assumed)
-        elif failure.is_saturated and failure.achieved:
-            # A whole hold has now measured the throughput, and a level above this would fall behind again.
-            amount = min(amount, SERVED_SHARE * failure.achieved)
-        level = _find_level_at_most(self.ramp, amount)
+    def _choose_lower_level(self, failure: SearchTrial) -> int:
+        is_fill = self.ramp.stride == 1
+        # A fill can fail far below its level. Killed load reports no size.
+        reached = failure.achieved if is_fill and failure.achieved else failure.value
+        level = _find_level_at_most(self.ramp, RETREAT_SHARE * reached)
         # A signal that neared its gate at a load that had been good may do so just below it too, and fire the gate.
         least_drop = self.ramp.stride if failure.outcome is TrialOutcome.MARGIN else 1
         return max(0, min(level, failure.level - least_drop))
 
-    def _confirm(self, level: int) -> _Trials[SearchTrial | None]:
-        """Hold the level until it is confirmed. Otherwise return the trial that failed."""
-        while True:
-            trial = yield from self._measure(level, TrialPurpose.CONFIRM)
-            self._record_limit(trial)
-            if not self._has_passed(trial):
-                return trial
-            good_trials = list_good_trials_since_miss(self.trials, level)
-            in_a_row = sum(other.purpose is TrialPurpose.CONFIRM for other in good_trials)
-            # A lower level follows only a failure, so every earlier hold had at least this load.
-            in_all = sum(other.purpose is TrialPurpose.CONFIRM and self._has_passed(other) for other in self.trials)
-            needed = 1 + self._count_extra_holds()
-            if in_all < needed or in_a_row < min(needed, MAX_HOLDS_IN_A_ROW):
-                continue
-            excess = self._describe_excess_misses(level)
-            if not excess:
-                self.confirmed = level
-                return None
-            if in_a_row > MAX_EXTRA_HOLDS:
-                raise _SearchEndError(RampStopReason.UNCONFIRMED, excess)
-
-    def _record_limit(self, confirmation: SearchTrial) -> None:
-        """A small shortfall shows less about the cause than the saturation that ended the rise."""
-        was_saturated = self.limit is not None and self.limit.is_saturated
-        if not confirmation.is_good or (confirmation.shortfall and not was_saturated):
-            self.limit = confirmation
-
-    def _count_extra_holds(self) -> int:
-        """One miss decides nothing. But with several tries, a confirmation can fall between the stalls of a cluster
-        that has no capacity at all, so each further miss or margin needs one more good hold. A stall is not always
-        recognised as one, so all count. Those that the load caused must not cost many holds, so the count has a limit.
-        Trials that a stall ended have no limit."""
-        misses = sum(_has_miss_or_margin(trial) for trial in self.trials)
-        stalls = sum(trial.has_stall and not trial.is_good for trial in self.trials)
-        return max(0, min(misses - 1, MAX_EXTRA_HOLDS), stalls - 1)
-
-    def _describe_excess_misses(self, level: int) -> str:
-        """Describe how the trials up to `level` together miss the objective between stalls, or return "".
-
-        One hold has too few requests to each server to show that a single one misses a few percent.
-        """
-        sent = missed = 0
-        for trial in self.trials:
-            if trial.level <= level and not trial.has_stall and not trial.is_pace_suspected:
-                sent += trial.sent
-                missed += trial.missed
-        allowed_share = 1 - get_provable_share(self.objective)
-        if missed <= max(1, allowed_share * sent):
-            return ""
-        return (
-            f"up to {format_level(self.ramp, level)}, {missed} of {sent} requests missed on the worst server of each"
-            f" trial (limit {allowed_share * 100:.3g}%)"
-        )
-
-    def _recheck_throughput(self) -> _Trials[None]:
-        """Repeat the highest good rise, to show how far the limit has moved since."""
-        if self.confirmed is None or self.limit is None or not self.rules.is_rate:
-            return
-        # After a margin, a higher load could fire the gate. Where nothing could be measured, nothing is safe (I4).
-        last_outcomes = {(trial.level, trial.purpose): trial.outcome for trial in self.trials}
-        has_margin = TrialOutcome.MARGIN in last_outcomes.values()
-        if has_margin or self.limit.outcome is TrialOutcome.INVALID:
-            return
-        highest_rise = max(trial.level for trial in list_good_rises(self.trials))
-        # The confirmation has measured its own level, and more than twice that load would be a jump into an overload.
-        if 0 < highest_rise - self.confirmed <= _DESCENT_RISES * self.ramp.stride:
-            yield from self._run_trial(highest_rise, TrialPurpose.RECHECK)
-
-    def _has_passed(self, trial: SearchTrial) -> bool:
-        if not trial.shortfall:
-            return trial.is_good
-        # Requests that a bounded generator could not send would have queued at a real client. Any other load is
-        # confirmed at the size that it reached, unless a stall kept it from more.
-        return trial.purpose is TrialPurpose.CONFIRM and not self.rules.backlog_metric and not trial.is_transient
-
-    def _measure(self, level: int, purpose: TrialPurpose) -> _Trials[SearchTrial]:
-        """Run a trial, and repeat it where one result must not decide. Return the last."""
-        tries = 1 if purpose is TrialPurpose.RISE and level == self.failed_large_rise else 0
-        while True:
-            trial = yield from self._run_trial(level, purpose)
-            if self._has_passed(trial):
-                return trial
-            is_short_and_safe = purpose is TrialPurpose.RISE and trial.outcome is not TrialOutcome.MARGIN
-            if is_short_and_safe or trial.outcome is TrialOutcome.INVALID:
-                tries += 1
-                if tries >= TRIES:
-                    return trial
-            elif purpose is TrialPurpose.RISE and tries:
-                return trial  # A margin at a level that has just failed is no coincidence.
-            elif self._may_retry(trial):
-                self.retried.add(trial.outcome)
-            else:
-                return trial
-
-    def _may_retry(self, trial: SearchTrial) -> bool:
-        """One stall or slow fsync is no limit. But a repeated margin could fire the gate, so that is risked once."""
-        if trial.outcome is TrialOutcome.MARGIN and self.rules.has_final_margins:
-            return False
-        return (trial.is_transient or trial.is_pace_suspected) and trial.outcome not in self.retried
-
-    def _run_trial(self, level: int, purpose: TrialPurpose) -> _Trials[SearchTrial]:
-        self._check_budget(level, purpose)
+    def _run_trial(self, level: int, purpose: TrialPurpose, length_s: float) -> _Trials[SearchTrial]:
+        self._spend_budget(level, length_s)
         bad = None if self.limit is None else self.limit.level
         barred = len(self.ramp.levels) if bad is None else bad
-        good_levels = [trial.level for trial in self.trials if self._has_passed(trial) and 0 <= trial.level < barred]
-        trial = yield NextTrial(level, purpose, max(good_levels, default=None), bad)
+        good = [trial.level for trial in self.trials if trial.is_good and not trial.shortfall and trial.level < barred]
+        trial = yield NextTrial(level, purpose, length_s, max(good, default=None), bad, self.needs_watch)
         self.trials.append(trial)
+        self.needs_watch = False
+        if trial.is_transient and not trial.is_good:
+            self.planned_load -= trial.value * max(0.0, length_s - trial.held_s - _KILL_S)
         if any(gate.signal == trial.margin_signal and gate.action is GateAction.STOP for gate in self.rules.margins):
             # etcd's database does not shrink when the load ends, so a lower level would only fill it further.
             raise _SearchEndError(RampStopReason.ETCD_SPACE, trial.detail)
         return trial
 
-    def _check_budget(self, level: int, purpose: TrialPurpose) -> None:
-        steps = [trial for trial in self.trials if trial.level != IDLE_LEVEL]
-        if len(steps) >= self.ramp.max_steps:
-            raise _SearchEndError(RampStopReason.STEP_LIMIT, f"all {len(steps)} planned steps were used")
-        used = sum(trial.value * compute_trial_s(trial.purpose, self.hold_s) for trial in steps)
-        needed = self.ramp.levels[level].value * compute_trial_s(purpose, self.hold_s)
-        budget = math.inf if self.rules.load_budget is None else self.rules.load_budget
-        if used + needed > budget:
+    def _spend_budget(self, level: int, length_s: float) -> None:
+        if len(self.trials) >= self.ramp.max_steps:
+            raise _SearchEndError(RampStopReason.STEP_LIMIT, f"all {len(self.trials)} planned steps were used")
+        self.planned_load += self.ramp.levels[level].value * length_s
+        if self.rules.load_budget is not None and self.planned_load > self.rules.load_budget:
             detail = f"a step at {format_level(self.ramp, level)} would exceed the plan's budget of writes"
             raise _SearchEndError(RampStopReason.STEP_LIMIT, detail)
 
-    def _conclude(self) -> RampStop:
-        limit = self.limit if self.confirmed is not None else self.trials[-1]
+    def _conclude(self, confirmed: int | None) -> RampStop:
+        limit = self.limit
         if limit is None:
             detail = "the objective held" if self.rules.is_self_paced else "it reached its ceiling"
-            return RampStop(RampStopReason.CEILING, detail, self.confirmed)
+            return RampStop(RampStopReason.CEILING, detail, confirmed)
         reason = RampStopReason.SATURATED if limit.is_saturated else _STOP_REASONS[limit.outcome]
         detail = f"at {format_level(self.ramp, limit.level)}, {limit.detail or limit.shortfall}"
-        if self.confirmed is not None:
-            return RampStop(reason, detail, self.confirmed, limit.step)
-        # A level that was held in full, and then met a stall, has not been shown to be bad.
-        holds = [trial for trial in self.trials if trial.level == limit.level and trial.purpose is TrialPurpose.CONFIRM]
-        if self._can_lower_level_help(limit) or (limit.is_transient and any(map(self._has_passed, holds))):
+        if confirmed is not None:
+            return RampStop(reason, detail, confirmed, limit.step)
+        if self._can_lower_level_help(limit):
             return RampStop(RampStopReason.UNCONFIRMED, f"no level could be confirmed; {detail}", None, limit.step)
         detail = limit.detail if limit.level > 0 else f"the lowest level is not good: {detail}"
         return RampStop(reason, detail, None, limit.step)
+
+
+def _sum_up_failure(holds: Sequence[SearchTrial]) -> SearchTrial:
+    """Return the last hold, with the reason why all of them together could not earn their credit."""
+    missed, sent = sum(hold.total_missed or 0 for hold in holds), sum(hold.total_sent or 0 for hold in holds)
+    unknown = sum(hold.unknown for hold in holds)
+    last = replace(holds[-1], total_missed=missed, is_saturated=False)
+    if last.outcome is TrialOutcome.MARGIN:
+        return last
+    if unknown > missed:
+        return replace(last, outcome=TrialOutcome.INVALID, detail=f"the probe could not measure {unknown} requests")
+    worst = max(holds, key=lambda hold: hold.missed).server
+    detail = f"{missed} of {sent} requests missed in {sum(hold.held_s for hold in holds):.0f} s, the most on {worst}"
+    return replace(last, outcome=TrialOutcome.MISSED, detail=detail)

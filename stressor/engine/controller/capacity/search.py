@@ -1,25 +1,24 @@
 """Run a capacity search within its planned steps: record each trial, and prepare the one that the rule chooses."""
 
-import math
 from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose, find_idle_check
 from stressor.base.common.units import format_duration
 from stressor.base.model.outcomes import Verdict
-from stressor.base.model.plans import Objective, Ramp, RampStop, RampStopReason
+from stressor.base.model.plans import Ramp, RampStop, RampStopReason
 from stressor.engine.controller import effects as fx
-from stressor.engine.controller.capacity import shared_fill
+from stressor.engine.controller.capacity import credit, shared_fill
 from stressor.engine.controller.capacity.backlog import MAX_IN_FLIGHT, compute_max_in_flight
 from stressor.engine.controller.capacity.levels import format_level
 from stressor.engine.controller.capacity.rule import NextTrial, choose_next_trial
-from stressor.engine.controller.capacity.state import QUIET_LIMIT_S, QUIET_S, CapacityState
+from stressor.engine.controller.capacity.state import QUIET_LIMIT_S, QUIET_S, CapacityState, RunningTrial
 from stressor.engine.controller.capacity.step_state import Hold
 from stressor.engine.controller.capacity.trial import (
     are_searches_judged_alike,
     describe_probe_silence,
+    is_search_alone,
     judge_step,
-    plan_trial,
 )
 from stressor.engine.controller.health_checks import are_services_healthy
 from stressor.engine.controller.proving import prepare_next_step
@@ -27,11 +26,7 @@ from stressor.engine.controller.spare_steps import drop_steps, list_spare_steps,
 from stressor.engine.controller.state import RunState
 from stressor.engine.controller.stop import Decision
 
-_ACTIONS = {
-    TrialPurpose.RISE: "rising to",
-    TrialPurpose.CONFIRM: "confirming",
-    TrialPurpose.RECHECK: "measuring the throughput again at",
-}
+_ACTIONS = {TrialPurpose.RISE: "rising to", TrialPurpose.CONFIRM: "confirming"}
 _OUTCOMES = {
     TrialOutcome.GOOD: "is good",
     TrialOutcome.MISSED: "missed",
@@ -47,7 +42,7 @@ def begin_search(state: RunState, ramp: Ramp) -> Decision:
     if failed_fill := state.failed_fills.get(step.phase):
         trials = (*trials, failed_fill)
     state = replace(state, capacity=CapacityState(trials, step.hold_s))
-    first = choose_next_trial(ramp, step.hold_s, trials)
+    first = _choose_trial(state, ramp, trials)
     assert isinstance(first, NextTrial), "validate_ramp checks that the budget allows the first trial"
     state = _prepare_trial(state, ramp, step.index, first)
     if rate_step := shared_fill.find_rate_step(state.plan, state.traits, step.phase):
@@ -75,10 +70,9 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
     trial = replace(trial, is_pace_suspected=shared_fill.is_pace_suspected(state, trial))
     state = shared_fill.pass_on_margin(state, trial)
     trials = (*capacity.trials, trial)
-    objective = state.plan.get_objective(state.step.phase)
-    choice = choose_next_trial(ramp, capacity.hold_s, trials, objective)
+    choice = _choose_trial(state, ramp, trials)
     if isinstance(choice, NextTrial):
-        choice = _find_time_budget_stop(ramp, capacity.hold_s, trials, objective, at_s) or choice
+        choice = _find_time_budget_stop(ramp, trials, at_s) or choice
     if not is_quiet:
         detail = f"{QUIET_LIMIT_S:g} s after the load ended, requests still missed or were not measured"
         choice = RampStop(RampStopReason.NOT_RECOVERED, detail, limit_step=trial.step)
@@ -96,6 +90,11 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
     return state, (decision, *skipped)
 
 
+def _choose_trial(state: RunState, ramp: Ramp, trials: Sequence[SearchTrial]) -> NextTrial | RampStop:
+    is_alone = is_search_alone(state.plan, state.step.phase)
+    return choose_next_trial(ramp, state.capacity.hold_s, trials, is_alone=is_alone)
+
+
 def _decide_start_rate(state: RunState, held: SearchTrial, choice: NextTrial | RampStop) -> list[fx.RecordDecision]:
     """End the search for the start rate too, if a shared fill has its answer, or a margin that allows no other fill."""
     step = shared_fill.find_rate_step(state.plan, state.traits, state.step.phase)
@@ -107,16 +106,14 @@ def _decide_start_rate(state: RunState, held: SearchTrial, choice: NextTrial | R
         if not has_enough_pods or not shared_fill.is_shared_fill(state):
             return []
         trial = shared_fill.judge_fill(state, step)
-    stop = choose_next_trial(ramp, step.hold_s, (trial,), state.plan.get_objective(step.phase))
+    stop = choose_next_trial(ramp, step.hold_s, (trial,))
     if isinstance(stop, NextTrial) or (stop.confirmed_level is None and trial.outcome is not TrialOutcome.MARGIN):
         return []
     text = f"{_describe_trial(ramp, trial)}; that was the fill of {state.step.phase}, and no other follows"
     return [fx.RecordDecision(step.phase, text, ramp.max_steps, stop, trial)]
 
 
-def _find_time_budget_stop(
-    ramp: Ramp, hold_s: float, trials: Sequence[SearchTrial], objective: Objective, at_s: float
-) -> RampStop | None:
+def _find_time_budget_stop(ramp: Ramp, trials: Sequence[SearchTrial], at_s: float) -> RampStop | None:
     """End a search that has used its time. The run's deadline does not allow for another step (I2)."""
     assert ramp.rules is not None
     budget_s = ramp.rules.time_budget_s
@@ -124,13 +121,8 @@ def _find_time_budget_stop(
     elapsed_s = at_s - loaded[0].from_s
     if budget_s is None or elapsed_s < budget_s:
         return None
-    # Conclude as if no planned step were left, so that a level that is already confirmed stays the answer.
-    stop = choose_next_trial(replace(ramp, max_steps=len(loaded)), hold_s, trials, objective)
-    assert isinstance(stop, RampStop)
-    if stop.confirmed_level is not None:
-        return stop
     detail = f"no level was confirmed within {elapsed_s / 60:.1f} min (limit {budget_s / 60:.1f} min)"
-    return replace(stop, detail=detail)
+    return RampStop(RampStopReason.STEP_LIMIT, detail)
 
 
 def _is_quiet(state: RunState, at_s: float) -> bool:
@@ -145,13 +137,15 @@ def _is_quiet(state: RunState, at_s: float) -> bool:
 
 def _prepare_trial(state: RunState, ramp: Ramp, index: int, trial: NextTrial) -> RunState:
     capacity = state.capacity
-    running = plan_trial(state.plan, state.step.phase, trial.purpose, capacity.hold_s)
+    running = RunningTrial(state.step.phase, trial.purpose, trial.length_s)
     state = shorten_hold(set_level(state, index, ramp, trial.level), index, running.length_s)
     if ramp.rules is not None and ramp.rules.backlog_metric:
         objective = state.plan.get_objective(running.phase)
         bound = compute_max_in_flight(ramp.levels[trial.level].value, capacity.trials, objective)
         state = set_param(state, index, MAX_IN_FLIGHT, bound)
     capacity = CapacityState(capacity.trials, capacity.hold_s, running, last_miss_s=capacity.last_miss_s)
+    if trial.needs_watch:
+        capacity = replace(capacity, running=None, paused=running, needs_idle_after=True)
     return replace(state, capacity=capacity)
 
 
@@ -161,7 +155,8 @@ def _continue_search(
     state = _prepare_trial(state, ramp, state.step.index + 1, choice)
     action = _ACTIONS[choice.purpose]
     if choice.purpose is trial.purpose and choice.level == trial.level:
-        action = "filling more slowly to" if trial.is_pace_suspected else "repeating"
+        action = "repeating" if choice.purpose is TrialPurpose.RISE else f"holding for another {choice.length_s:g} s at"
+        action = "filling more slowly to" if trial.is_pace_suspected else action
     elif choice.purpose is TrialPurpose.RISE and choice.level < trial.level:
         action = "trying"
     text = f"{_describe_trial(ramp, trial)}; {action} {format_level(ramp, choice.level)}"
@@ -185,16 +180,14 @@ def _end_search(
     for rate_decision in rate_decisions:
         state = drop_steps(state, state.plan.steps[state.next_step_index :][: rate_decision.dropped_steps])
     state, skipped = prepare_next_step(state, at_s)
+    if stop.confirmed_level is not None:
+        state = state.add_credit(phase, credit.sum_load_credit(ended.trials, stop.confirmed_level))
     idle_check = find_idle_check(ended.trials)
-    if has_answer and idle_check is not None and not rate_decisions and _may_skip_idle_check(state):
+    if has_answer and idle_check is not None and not rate_decisions and _can_watch_wait(state, ended.hold_s):
         stop = replace(stop, skips_idle_check=True)
         capacity = CapacityState(passed_idle=(idle_check,), idle_phase=phase)
     else:
-        has_stalled = any(other.has_stall for other in ended.trials)
-        # Earlier answers may wait for this check. A search that follows one without an answer begins with its own.
-        is_last = all(step.phase not in state.plan.ramps for step in state.upcoming_steps)
-        is_due = has_answer or is_last
-        capacity = CapacityState(hold_s=ended.hold_s, needs_idle_after=is_due, has_search_stalled=has_stalled)
+        capacity = CapacityState(hold_s=ended.hold_s, needs_idle_after=True)
     if stop.reason is RampStopReason.NOT_RECOVERED:
         capacity = CapacityState(idle_problem=stop.detail)
     text = f"{_describe_trial(ramp, trial)}; the search ends: {stop.detail}"
@@ -202,15 +195,18 @@ def _end_search(
     return replace(state, capacity=capacity), (decision, *rate_decisions, *skipped)
 
 
-def _may_skip_idle_check(state: RunState) -> bool:
-    """Nothing suggests harm, and the next search would show any: by its own trials, or by the check at its end."""
-    if math.isfinite(state.capacity.last_miss_s):
+def sum_run_credit(state: RunState, phase: str) -> credit.Credit:
+    """Return what the run has earned under the objective of `phase`."""
+    alike = (earned for other, earned in state.credits if are_searches_judged_alike(state.plan, phase, other))
+    return credit.add_credits(alike)
+
+
+def _can_watch_wait(state: RunState, hold_s: float) -> bool:
+    """The run still lacks credit, which the next search will earn. This answer then stands or falls with its watch."""
+    phase, following = state.step.phase, next(iter(state.upcoming_steps), None)
+    if following is None or not are_searches_judged_alike(state.plan, phase, following.phase):
         return False
-    for trial in state.capacity.trials:
-        if trial.level != IDLE_LEVEL and (not trial.is_good or trial.has_stall or trial.total_missed):
-            return False
-    following = next(iter(state.upcoming_steps), None)
-    return following is not None and are_searches_judged_alike(state.plan, state.step.phase, following.phase)
+    return credit.compute_need_s(sum_run_credit(state, phase), credit.RUN_HOLDS * hold_s) > 0
 
 
 def _describe_trial(ramp: Ramp, trial: SearchTrial) -> str:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from stressor.base.common.search_results import SearchTrial, TrialOutcome
 from stressor.base.model.plans import Plan, Step
 from stressor.engine.controller.capacity.step_state import Hold
-from stressor.engine.controller.capacity.trial import find_capacity_ramp, has_done_harm, judge_step
+from stressor.engine.controller.capacity.trial import count_hold_misses, find_capacity_ramp, has_done_harm, judge_step
 from stressor.engine.controller.spare_steps import set_param
 from stressor.engine.controller.state import RunState
 from stressor.engine.controller.traits import TraitsByKind
@@ -65,8 +65,11 @@ def _has_failed_at_pace(state: RunState, trial: SearchTrial) -> bool:
     if trial.is_good or not is_shared_fill(state):
         return False
     held_s = round(trial.held_s, 3)
-    # Misses count only until the hold ends, so only a margin can come from the deletion.
-    return held_s == 0 or (trial.outcome is TrialOutcome.MARGIN and held_s >= state.step.hold_s)
+    if trial.outcome is TrialOutcome.MARGIN:
+        # Misses count only until the hold ends, so only a margin can come from the deletion.
+        return held_s == 0 or held_s >= state.step.hold_s
+    are_most_misses_early = 2 * count_hold_misses(state, trial) < (trial.total_missed or 0)
+    return held_s == 0 or (are_most_misses_early and not state.capacity.load_miss)
 
 
 def is_pace_suspected(state: RunState, trial: SearchTrial) -> bool:

@@ -14,18 +14,11 @@ QUIET_LIMIT_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class RunningTrial:
-    """The trial that runs or comes next. It lasts `length_s`, and each server may have `allowed_misses`.
-
-    With `is_pooled`, that is for all servers together, because none gets enough requests to be judged alone.
-    `is_fill`: it ended when the node was full, so it shows that the objective was met, but with no bound on chance.
-    """
+    """The trial that runs or comes next. A watch of the idle cluster gets longer until its credit decides."""
 
     phase: str
     purpose: TrialPurpose
     length_s: float
-    allowed_misses: int
-    is_pooled: bool = False
-    is_fill: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,8 +28,7 @@ class CapacityState:
     `requests`: those of the running trial. `load_miss`: how its load reported that it missed its own objective.
     `load_margin`: how it reported that it did harm. `probe_silence`: how the probe fell silent under that load.
     `early_end_s`: when its load was ended early. `last_miss_s`: when the API was last known to be unwell.
-    `needs_idle_after`: the search has ended, but the idle cluster is not yet checked again.
-    `has_search_stalled`: the API stalled during that search.
+    `needs_idle_after`: a watch of the idle cluster is due. If the search then goes on, `paused` is its next trial.
     `passed_idle`: the trials of the check that the cluster passed since the last miss, and `idle_phase` its phase.
     `idle_problem`: how the cluster was last found unwell without load.
     """
@@ -51,7 +43,7 @@ class CapacityState:
     early_end_s: float | None = None
     last_miss_s: float = -math.inf
     needs_idle_after: bool = False
-    has_search_stalled: bool = False
+    paused: RunningTrial | None = None
     passed_idle: tuple[SearchTrial, ...] = ()
     idle_phase: str = ""
     idle_problem: str = ""

@@ -13,32 +13,38 @@ from stressor.base.model.plans import (
     PROBE_WRITE_SHARE,
     SEARCH_PROBE_PER_S,
     LoadLimit,
-    Objective,
     Plan,
     Ramp,
     SearchRules,
 )
 from stressor.base.model.signals import Comparison
 from stressor.base.objective.misses import count_misses
-from stressor.base.objective.windows import Span, evaluate_server, pool_requests
+from stressor.base.objective.windows import Span, pool_requests
 from stressor.engine.controller import events as ev
 from stressor.engine.controller.capacity.backlog import get_max_in_flight, is_backlog_full
+from stressor.engine.controller.capacity.credit import MAX_DEBT_MISSES, Credit
 from stressor.engine.controller.capacity.evidence import list_load_problems
-from stressor.engine.controller.capacity.fill_misses import ToleratedMisses, count_tolerated_misses
-from stressor.engine.controller.capacity.request_log import SLOW_SECONDS, SLOW_SHARE, RequestLog, ServerLog
+from stressor.engine.controller.capacity.request_log import (
+    SLOW_SECONDS,
+    SLOW_SHARE,
+    STALL_MISSES,
+    RequestLog,
+    ServerLog,
+)
 from stressor.engine.controller.capacity.state import CapacityState, RunningTrial
 from stressor.engine.controller.capacity.step_state import compute_probe_wait_s
-from stressor.engine.controller.capacity.trial_limits import STEERING_PURPOSES, compute_trial_s, count_allowed_misses
 from stressor.engine.controller.gate_margin import READY_SIGNAL, describe_unanswered_server
 from stressor.engine.controller.quorum import LEADER_CHANGES_SIGNAL
 from stressor.engine.controller.state import LOAD_STAGES, RunState, Stage
 
 MIN_HELD_SHARE, MIN_STEERING_HELD_SHARE = 0.8, 0.5
 """Of a trial's length, with the load on all nodes. They do not start together."""
-MAX_STEERING_UNKNOWN_SHARE = 0.1
-"""A trial that only steers is valid with this share of skipped requests."""
-MAX_UNSERVED_SHARE, MIN_UNSERVED_S = 0.01, 1.0
-"""A bounded generator may end a confirmation behind by this share of it, and in any case by this time."""
+MAX_UNKNOWN_SHARE = 0.1
+"""A trial is valid with this share of unmeasured requests. Each costs as much credit as a miss (I11)."""
+_BURST_ALLOWANCE_S = 30.0
+"""A loose objective allows many misses. They are a burst only if it would allow as many in this time."""
+_MIN_MISS_SHARE = 1e-6
+"""Keeps the price of a miss finite under an objective of 100%."""
 
 
 def find_capacity_ramp(plan: Plan, phase: str) -> Ramp | None:
@@ -63,13 +69,30 @@ def are_searches_judged_alike(plan: Plan, phase: str, other: str) -> bool:
     return other in plan.ramps and is_check_reusable(plan, phase, other) and is_check_reusable(plan, other, phase)
 
 
-def plan_trial(plan: Plan, phase: str, purpose: TrialPurpose, hold_s: float) -> RunningTrial:
-    length_s = compute_trial_s(purpose, hold_s)
+def is_search_alone(plan: Plan, phase: str) -> bool:
+    """Return whether no other search adds to the credit that this one's answer needs."""
+    return not any(other != phase and are_searches_judged_alike(plan, phase, other) for other in plan.ramps)
+
+
+def compute_allowance_per_s(state: RunState, phase: str) -> float:
+    """Return the misses a second that the objective allows on all API servers together."""
+    plan = state.plan
     share = PROBE_WRITE_SHARE if get_judged_type(plan, phase) is RequestType.WRITES else 1.0
-    is_pooled = plan.has_probe_budget(phase)
-    rate_per_s = SEARCH_PROBE_PER_S if is_pooled else plan.probe_rate_per_s
-    allowed = count_allowed_misses(purpose, share * rate_per_s * length_s, plan.get_objective(phase))
-    return RunningTrial(phase, purpose, length_s, allowed, is_pooled)
+    servers = max(1, len(state.search.probe_until_s))
+    rate_per_s = SEARCH_PROBE_PER_S if plan.has_probe_budget(phase) else plan.probe_rate_per_s * servers
+    return max(_MIN_MISS_SHARE, 1 - plan.get_objective(phase).share) * share * rate_per_s
+
+
+def compute_credit(state: RunState, phase: str, earned_s: float, span: Span | None = None) -> Credit:
+    """Charge each server for its misses, and for its unmeasured requests during `span`."""
+    log, servers = state.capacity.requests, state.search.probe_until_s
+    credit = {}
+    for server in servers:
+        charged = log.servers.get(server, ServerLog()).missed
+        if span is not None:
+            charged += log.count_server_requests(server, span).unknown
+        credit[server] = round(earned_s - charged * len(servers) / compute_allowance_per_s(state, phase), 3)
+    return credit
 
 
 def open_request_log(plan: Plan, phase: str, from_s: float) -> RequestLog:
@@ -131,10 +154,9 @@ def _record_probe_windows(state: RunState, running: RunningTrial, event: ev.Prob
     for window in event.windows:
         if count_misses(window, state.plan.get_objective(running.phase)).missed:
             last_miss_s = max(last_miss_s, window.to_s)
-    to_s = capacity.requests.from_s + running.length_s if capacity.is_checking_idle else _get_load_end_s(state)
-    if state.is_draining and state.stage is Stage.LOADING:
-        # Pods still run, so slow requests must still reach the margin that kills them.
-        to_s = math.inf
+    # A trial that ended early pays for the rest of its stall or queue. While its pods drain, slow requests must also
+    # still reach the margin that kills them.
+    to_s = math.inf if capacity.is_checking_idle or capacity.early_end_s is not None else state.search.hold.to_s
     return replace(capacity, requests=capacity.requests.add_windows(event.windows, to_s), last_miss_s=last_miss_s)
 
 
@@ -153,7 +175,7 @@ def find_early_end_reason(state: RunState) -> str:
     if margin or state.stage is not Stage.LOADING:
         return margin
     # Without the probe, nothing would end an overload before it fires a gate (I4).
-    return _describe_miss(state, running) or state.capacity.probe_silence
+    return _describe_miss(state, running, running.length_s, MAX_DEBT_MISSES) or state.capacity.probe_silence
 
 
 def is_kill_needed(state: RunState) -> bool:
@@ -180,88 +202,90 @@ def describe_margin(state: RunState) -> str:
     return state.search.outages.outage
 
 
-def _describe_miss(state: RunState, running: RunningTrial) -> str:
-    allowed = running.allowed_misses + sum(_count_tolerated_misses(state, running))
-    excess = describe_excess_misses(state.capacity.requests, replace(running, allowed_misses=allowed))
-    return excess or state.capacity.load_miss
+def _describe_miss(state: RunState, running: RunningTrial, length_s: float, spare_misses: int) -> str:
+    """A hold may have `spare_misses` more than the objective allows in `length_s`. Its credit pays for them."""
+    requests = state.capacity.requests
+    if not requests.total_misses:
+        return state.capacity.load_miss
+    allowance_per_s = compute_allowance_per_s(state, running.phase)
+    allowed = math.floor(round(allowance_per_s * length_s, 6))
+    allowed += spare_misses if running.purpose is TrialPurpose.CONFIRM else 0
+    if requests.total_misses > allowed:
+        return describe_misses(requests, f"(limit {allowed})")
+    # A burst may be the start of an overload, which would fire a gate. Idle pods cause none, and refill slowly.
+    is_held_pods = state.is_pod_fill and not state.is_fill_measured
+    burst_misses = max(STALL_MISSES, math.ceil(allowance_per_s * _BURST_ALLOWANCE_S))
+    if not is_held_pods and requests.has_judged_burst(burst_misses):
+        return describe_misses(requests, "in a burst")
+    return state.capacity.load_miss
 
 
-def _count_tolerated_misses(state: RunState, running: RunningTrial) -> ToleratedMisses:
-    # A trial that was ended early stays failed, whatever the requests during its drain show.
-    is_full_confirmation = running.purpose is TrialPurpose.CONFIRM and state.capacity.early_end_s is None
-    if not (is_full_confirmation and state.is_pod_fill and running.is_pooled) or state.is_fill_measured:
-        return ToleratedMisses()
-    hold_from_s = math.inf if state.filled_s is None else state.filled_s
-    return count_tolerated_misses(state.capacity.requests, running, hold_from_s)
-
-
-def describe_excess_misses(requests: RequestLog, running: RunningTrial) -> str:
-    """Describe the misses if there are more than are allowed, or return ""."""
-    missed = requests.total_misses if running.is_pooled else requests.most_misses
-    if missed <= running.allowed_misses:
-        return ""
+def describe_misses(requests: RequestLog, limit: str) -> str:
+    missed = requests.total_misses
     server, log = max(requests.servers.items(), key=lambda entry: entry[1].missed)
     subject = requests.judged.removesuffix("s") if missed == 1 else requests.judged
     within = format_duration(requests.objective.within_s)
     target = server if log.missed == missed else "the API servers"
-    text = f"{missed} {subject} to {target} failed or took over {within} (limit {running.allowed_misses})"
+    text = f"{missed} {subject} to {target} failed or took over {within} {limit}"
     return f"{text}; first error: {log.first_error}" if log.first_error else text
 
 
 def judge_step(state: RunState, ramp: Ramp, running: RunningTrial) -> SearchTrial:
-    """Judge the step that has ended. A margin outranks a miss, and both outrank missing evidence that they caused."""
+    """Judge the step that has ended, and give it its credit."""
     assert ramp.rules is not None
     level, to_s = state.search.level, _get_load_end_s(state)
-    value = ramp.levels[level].value
     if math.isinf(to_s):
         to_s = state.stage_since_s
     hold = (min(state.search.hold.from_s, to_s), to_s)
+    # The API is busiest while pods are added, so a fill earns credit from its first pod on.
+    measured = (min(state.capacity.requests.from_s, to_s), to_s) if state.is_pod_fill else hold
     if state.is_fill_measured:
-        hold = (min(state.capacity.requests.from_s, to_s), to_s)
-    trial = SearchTrial(running.purpose, level, value, TrialOutcome.GOOD, step=state.step.index)
-    trial = add_request_counts(state, trial, hold)
-    if state.is_fill_measured:
-        running = _shorten_to_fill(state, running, trial)
-    elif state.is_pod_fill:
-        trial = _add_fill_requests(state, running, trial)
-    trial = replace(trial, from_s=state.load_since_s or 0.0, achieved=_find_achieved(state, ramp.rules.achieved_metric))
+        # A fast node is full before the hold ends.
+        hold, running = measured, replace(running, length_s=to_s - measured[0])
+    trial = SearchTrial(running.purpose, level, ramp.levels[level].value, TrialOutcome.GOOD, step=state.step.index)
+    trial = add_request_counts(state, trial, measured)
+    achieved = _find_achieved(state, ramp.rules.achieved_metric)
+    trial = replace(trial, from_s=state.load_since_s or 0.0, held_s=hold[1] - hold[0], achieved=achieved)
+    earned_s = measured[1] - measured[0]
+    trial = _add_outcome(state, ramp, running, trial, max(earned_s, running.length_s))
+    has_load_missed = state.capacity.early_end_s is None and any(_list_load_misses(state, ramp.rules, trial.value))
+    if trial.outcome is TrialOutcome.INVALID or has_load_missed or state.capacity.load_miss:
+        # These seconds do not show that the level holds, even if a stall lets it resume (I12).
+        return replace(trial, credit=compute_credit(state, running.phase, 0.0))
+    if trial.is_good and running.purpose is TrialPurpose.CONFIRM:
+        # A guard sees the load a little late. That must not cost a hold another step.
+        earned_s = max(earned_s, running.length_s)
+    return replace(trial, credit=compute_credit(state, running.phase, earned_s, measured))
+
+
+def _add_outcome(
+    state: RunState, ramp: Ramp, running: RunningTrial, trial: SearchTrial, length_s: float
+) -> SearchTrial:
+    """A margin outranks a miss, and both outrank missing evidence that they caused."""
+    assert ramp.rules is not None
     if margin := describe_margin(state):
         signal = LEADER_CHANGES_SIGNAL if state.search.has_leader_changed else state.search.near_signal
         trial = replace(trial, outcome=TrialOutcome.MARGIN, detail=margin, margin_signal=signal)
         return replace(trial, is_transient=_is_margin_transient(state), failed_service=state.search.failed_service)
-    if miss := _describe_miss(state, running):
+    if state.is_pod_fill and not trial.has_stall and 2 * count_hold_misses(state, trial) > (trial.total_missed or 0):
+        length_s = running.length_s  # The seconds with fewer pods must not hide steady misses with all of them.
+    if miss := _describe_miss(state, running, length_s, STALL_MISSES - 1):
         return replace(trial, outcome=TrialOutcome.MISSED, detail=miss, is_transient=trial.has_stall)
     if state.capacity.probe_silence:
         # The load was killed for this, so its own result says nothing about its level.
         return replace(trial, outcome=TrialOutcome.INVALID, detail=state.capacity.probe_silence)
-    limits = [limit for limit in ramp.rules.limits if not limit.is_shortfall]
-    if miss := next(_list_load_misses(state, limits, value), ""):
+    if miss := next(_list_load_misses(state, ramp.rules, trial.value), ""):
         return replace(trial, outcome=TrialOutcome.MISSED, detail=miss, is_transient=trial.has_stall)
+    hold = (trial.to_s - trial.held_s, trial.to_s)
     gaps = (*list_load_problems(state), *_list_missing_metrics(state, ramp), *list_probe_gaps(state, running, hold))
     if gaps:
         return replace(trial, outcome=TrialOutcome.INVALID, detail=gaps[0])
-    return _add_shortfall(state, ramp.rules, running, trial)
+    return _add_shortfall(state, ramp.rules, trial)
 
 
-def _shorten_to_fill(state: RunState, running: RunningTrial, trial: SearchTrial) -> RunningTrial:
-    """A fast node is full before the hold ends. Its fewer requests must still meet the objective."""
-    requests = (trial.total_sent or 0) if running.is_pooled else trial.sent
-    allowed = math.floor(round((1 - state.capacity.requests.objective.share) * requests, 6))
-    if state.capacity.early_end_s is not None:
-        allowed = running.allowed_misses  # That is the limit which ended it.
-    return replace(running, length_s=trial.held_s, allowed_misses=min(allowed, running.allowed_misses), is_fill=True)
-
-
-def _add_fill_requests(state: RunState, running: RunningTrial, trial: SearchTrial) -> SearchTrial:
-    """Count the fill's requests wherever its misses are counted. They would otherwise seem to be the hold's."""
-    since_first_pod = (min(state.capacity.requests.from_s, trial.to_s), trial.to_s)
-    whole = replace(add_request_counts(state, trial, since_first_pod), held_s=trial.held_s)
-    if state.capacity.early_end_s is not None:
-        return whole
-    tolerated = _count_tolerated_misses(state, running)
-    if tolerated.in_fill:
-        trial = replace(trial, sent=whole.sent, total_sent=whole.total_sent)
-    return replace(trial, has_stall=trial.has_stall or tolerated.in_stall > 0)
+def count_hold_misses(state: RunState, trial: SearchTrial) -> int:
+    """Leave out those of the fill or warm-up."""
+    return sum(requests.missed for requests in _count_all_servers(state, (trial.to_s - trial.held_s, trial.to_s)))
 
 
 def has_done_harm(state: RunState) -> bool:
@@ -280,12 +304,9 @@ def _is_margin_transient(state: RunState) -> bool:
     return search.is_near_gate_transient or not search.near_gate
 
 
-def _add_shortfall(state: RunState, rules: SearchRules, running: RunningTrial, trial: SearchTrial) -> SearchTrial:
+def _add_shortfall(state: RunState, rules: SearchRules, trial: SearchTrial) -> SearchTrial:
     """Record why a good trial stayed below its level, and whether the cluster was the cause."""
     limits = [limit for limit in rules.limits if limit.is_shortfall]
-    if rules.backlog_metric and running.purpose is TrialPurpose.CONFIRM:
-        served_share = 1 - max(MAX_UNSERVED_SHARE, MIN_UNSERVED_S / running.length_s)
-        limits = [replace(limit, limit=served_share) for limit in limits]
     shortfall = next(_list_exceeded_limits(state, limits, trial.value), "")
     if not shortfall:
         return trial
@@ -302,7 +323,9 @@ def _add_shortfall(state: RunState, rules: SearchRules, running: RunningTrial, t
 def add_request_counts(state: RunState, trial: SearchTrial, hold: Span) -> SearchTrial:
     """Add the times, and the worst server's requests. Its misses include those of the warm-up."""
     log = state.capacity.requests
-    trial = replace(trial, from_s=hold[0], to_s=hold[1], held_s=hold[1] - hold[0], has_stall=log.has_stall)
+    trial = replace(
+        trial, from_s=hold[0], to_s=hold[1], held_s=hold[1] - hold[0], has_stall=log.has_stall, stalls=log.list_stalls()
+    )
 
     def rank_server(requests: ServerRequests) -> tuple[int, float]:
         return log.servers.get(requests.server, ServerLog()).missed, requests.p99_s or 0.0
@@ -328,37 +351,23 @@ def _count_all_servers(state: RunState, hold: Span) -> list[ServerRequests]:
 def list_probe_gaps(state: RunState, running: RunningTrial, hold: Span) -> Iterator[str]:
     """Yield the reasons why the probe's requests cannot show that the objective was met."""
     log, held_s = state.capacity.requests, hold[1] - hold[0]
-    is_steering = running.purpose in STEERING_PURPOSES
+    is_steering = running.purpose is TrialPurpose.RISE
     if held_s < (MIN_STEERING_HELD_SHARE if is_steering else MIN_HELD_SHARE) * running.length_s:
         yield f"the load was held on all nodes for only {held_s:.0f} of {running.length_s:g} s"
     servers = _count_all_servers(state, hold)
     if not servers:
         yield "the latency probe measured no request"
-    if running.is_pooled and len(servers) > 1:
+    if len(servers) > 1:
         # A server without any result owes an unknown number of requests, so the others cannot stand in for it (I4).
         servers = [*(requests for requests in servers if not requests.sent), pool_requests(servers)]
-    in_stall = _count_tolerated_misses(state, running).in_stall
     for requests in servers:
-        if not _has_enough_results(requests, running, log.objective, in_stall):
-            total = requests.sent + requests.unknown
+        total = requests.sent + requests.unknown
+        if not requests.sent or requests.unknown > MAX_UNKNOWN_SHARE * total:
             yield f"the probe measured only {requests.sent} of {total} {log.judged} to {requests.server}"
 
 
-def _has_enough_results(requests: ServerRequests, running: RunningTrial, objective: Objective, in_stall: int) -> bool:
-    if not requests.sent:
-        return False
-    if running.purpose in STEERING_PURPOSES:
-        return requests.unknown <= MAX_STEERING_UNKNOWN_SHARE * (requests.sent + requests.unknown)
-    if running.purpose is TrialPurpose.CONFIRM:
-        # The allowance was set for the planned requests. Fewer may not show the objective with as many misses.
-        is_shown = requests.missed - in_stall <= count_allowed_misses(running.purpose, requests.sent, objective)
-        return (is_shown or running.is_fill) and evaluate_server(requests, objective) is Verdict.PASS
-    # The trial must hold even if every unknown request missed (I11).
-    return requests.missed + requests.unknown <= running.allowed_misses
-
-
-def _list_load_misses(state: RunState, limits: list[LoadLimit], value: float) -> Iterator[str]:
-    yield from _list_exceeded_limits(state, limits, value)
+def _list_load_misses(state: RunState, rules: SearchRules, value: float) -> Iterator[str]:
+    yield from _list_exceeded_limits(state, [limit for limit in rules.limits if not limit.is_shortfall], value)
     for result in state.finished:
         if result.verdict is Verdict.FAIL:
             yield ": ".join(filter(None, (f"the load on {result.node} failed", "; ".join(result.problems))))

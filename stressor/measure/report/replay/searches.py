@@ -7,8 +7,9 @@ from stressor.base.common.request_results import RequestType
 from stressor.base.common.search_results import IDLE_LEVEL, SearchTrial, TrialPurpose
 from stressor.base.model.plans import Objective, Plan, Ramp, RampStop, Step
 from stressor.engine.controller import effects as fx
+from stressor.engine.controller.capacity import credit
 from stressor.engine.controller.capacity.duration import estimate_later_s, estimate_trial_s
-from stressor.engine.controller.capacity.trial import find_capacity_ramp, get_judged_type
+from stressor.engine.controller.capacity.trial import find_capacity_ramp, get_judged_type, is_search_alone
 from stressor.engine.journal.notes import FactNote
 from stressor.engine.journal.records import JournalRecord
 from stressor.measure.workloads.base.analysis import StepFact
@@ -28,6 +29,7 @@ class SearchProgress:
     ramp: Ramp
     objective: Objective
     judged: RequestType
+    is_alone: bool = False
     trials: list[SearchTrial] = field(default_factory=list)
     stop: RampStop | None = None
     purpose: TrialPurpose | None = None
@@ -47,12 +49,12 @@ class SearchProgress:
             self.trials.append(trial)
         if decision.next_purpose is not None:
             self.purpose, self.level = decision.next_purpose, decision.next_level
-        if decision.next_level is not None:
+        if decision.next_level is not None and (trial is None or trial.level != IDLE_LEVEL):
             self.good, self.bad = decision.good, decision.bad
         if decision.stop is not None:
             self.stop, self.purpose, self.level = decision.stop, TrialPurpose.IDLE_AFTER, None
             self.is_over = decision.stop.confirmed_level is None or decision.stop.skips_idle_check
-        if trial is not None and trial.purpose is TrialPurpose.IDLE_AFTER and trial.is_good:
+        if trial is not None and trial.purpose is TrialPurpose.IDLE_AFTER and trial.is_good and self.stop is not None:
             self.is_over = True
 
     def get_size(self, level: int | None) -> float | None:
@@ -66,8 +68,11 @@ class SearchProgress:
         purpose = self.purpose or TrialPurpose.IDLE_BEFORE
         level = IDLE_LEVEL if self.level is None or self.get_size(self.level) is None else self.level
         elapsed_s = 0.0 if self.purpose is None else now_s - self.since_s
-        current_s = max(0.0, estimate_trial_s(self.ramp, self.step, purpose, level) - elapsed_s)
-        return current_s + estimate_later_s(self.ramp, self.step, purpose, level)
+        if purpose is TrialPurpose.CONFIRM:
+            held = credit.add_credits(t.credit for t in self.trials if (t.purpose, t.level) == (purpose, level))
+            elapsed_s -= credit.compute_need_s(held, 0.0)
+        current_s = estimate_trial_s(self.ramp, self.step, purpose, level, is_alone=self.is_alone) - elapsed_s
+        return max(0.0, current_s) + estimate_later_s(self.ramp, self.step, purpose, level, is_alone=self.is_alone)
 
 
 @dataclass(slots=True)
@@ -83,7 +88,9 @@ class SearchTracker:
             ramp = find_capacity_ramp(plan, step.phase)
             if ramp is not None and step.phase not in self.searches:
                 objective, judged = plan.get_objective(step.phase), get_judged_type(plan, step.phase)
-                self.searches[step.phase] = SearchProgress(step, ramp, objective, judged)
+                self.searches[step.phase] = SearchProgress(
+                    step, ramp, objective, judged, is_search_alone(plan, step.phase)
+                )
 
     def apply_record(self, record: JournalRecord) -> None:
         match record.value:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.access.prometheus.query import TimeSpan
 from stressor.base.common.results import PhaseResult, SoakPart
-from stressor.base.common.search_results import SearchTrial
+from stressor.base.common.search_results import SearchTrial, TrialPurpose
 from stressor.base.common.soak_results import SoakStage, describe_tolerated_silence
 from stressor.base.common.units import format_number, try_parse_size
 from stressor.base.model.outcomes import LoadResult, Verdict
@@ -300,12 +300,22 @@ def _build_phase_evidence(
         is_probe_planned=bool(plan.probe_rate_per_s),
         has_readyz_figures=builder.has_readyz_figures,
         trials=tuple(builder.trials.get(name, ())),
-        has_later_good_trial=any(trial.is_good and trial.from_s > last_start_s for trial in later_trials),
+        has_later_good_check=_has_good_check([trial for trial in later_trials if trial.from_s > last_start_s]),
         etcd_members=records.get_etcd_members(plan),
         has_probe_writes=name in plan.probe_write_phases,
         silences=tuple(silence for silence in builder.silences if silence.to_s > from_s and silence.from_s < to_s),
         silence_note=silence_note,
     )
+
+
+def _has_good_check(trials: Sequence[SearchTrial]) -> bool:
+    """Return whether the first watch among the trials passed. In a journal without credit, any good trial counts."""
+    for trial in trials:
+        if trial.credit is None and trial.is_good:
+            return True
+        if trial.credit is not None and trial.purpose is TrialPurpose.IDLE_AFTER:
+            return trial.is_good
+    return False
 
 
 def _build_shared_fill_evidence(builder: _EvidenceBuilder, held: PhaseEvidence) -> list[PhaseEvidence]:

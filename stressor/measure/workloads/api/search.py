@@ -59,7 +59,6 @@ SEARCH = SearchSpec(
     metric_unit=api_rate.METRIC_UNIT,
     start=api_rate.START_PER_S,
     ceiling=spec.MAX_RATE_PER_S,
-    has_large_rises=True,
     build_limits=build_limits,
     achieved_metric=api_rate.OFFERED,
     is_rate=True,

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from stressor.base.model.plans import Phase, Plan, RampRange
-from stressor.engine.controller.capacity.trial_limits import TYPICAL_SEARCH_HOLDS
 from stressor.measure.workloads.api import spec as api_spec
 from stressor.measure.workloads.api_distributed import spec
 from stressor.measure.workloads.base.api_rate import START_PER_S
@@ -22,6 +21,8 @@ from stressor.measure.workloads.base.etcd_space import (
 )
 from stressor.measure.workloads.base.spec import Params, parse_int_param
 
+TYPICAL_SEARCH_HOLDS = 6
+"""A search sends about as much as this many holds at its ceiling: one for the rises, and up to five for its levels."""
 BYTES_PER_WRITE = 2048
 """An upper estimate for one version of a ConfigMap of the load, with its key, encryption and etcd's page overhead."""
 DEFAULT_MAX_WRITES = 25_000

@@ -89,7 +89,6 @@ SEARCH = SearchSpec(
     ceiling=spec.DEFAULT_CEILING_PER_S,
     # The bound on its backlog keeps a level above the limit from building a queue.
     skipped_rises=3,
-    has_large_rises=True,
     build_limits=build_limits,
     achieved_metric=api_rate.OFFERED,
     is_rate=True,

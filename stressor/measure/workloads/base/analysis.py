@@ -165,8 +165,8 @@ class PhaseEvidence:
     """A part of a soak with --for. Its stop does not invalidate what it measured before."""
     trials: tuple[SearchTrial, ...] = ()
     """Those of a capacity search, with its checks of the idle cluster."""
-    has_later_good_trial: bool = False
-    """Whether a trial of a later search shows that the cluster met the objective after this phase's load."""
+    has_later_good_check: bool = False
+    """Whether a later search shows that the cluster met the objective after this phase's load."""
     has_probe_writes: bool = False
     etcd_members: tuple[str, ...] = ()
     is_objective_written: bool = False

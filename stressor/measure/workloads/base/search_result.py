@@ -3,6 +3,7 @@
 The controller's rule has already chosen the answer (I9). It stands only if the idle cluster was well afterwards.
 """
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import cast
@@ -15,20 +16,16 @@ from stressor.base.common.search_results import (
     SearchLimit,
     SearchSummary,
     SearchTrial,
+    TrialOutcome,
     TrialPurpose,
-    list_good_trials_since_miss,
 )
 from stressor.base.common.text import format_name_list
+from stressor.base.common.units import format_amount
 from stressor.base.model.outcomes import Verdict
-from stressor.base.model.plans import Ramp, RampStopReason
+from stressor.base.model.plans import DEFAULT_OBJECTIVE, Objective, Ramp, RampStopReason
 from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.engine.controller.capacity.levels import format_level
-from stressor.engine.controller.capacity.rule import is_fill, list_good_rises
-from stressor.engine.controller.capacity.trial_limits import (
-    CONFIRMING_PURPOSES,
-    count_needed_requests,
-    get_provable_share,
-)
+from stressor.engine.controller.capacity.rule import SERVED_SHARE, list_good_rises
 from stressor.measure.workloads.base.analysis import PhaseEvidence, sort_findings
 from stressor.measure.workloads.base.limiting_component import (
     LimitingComponent,
@@ -41,6 +38,9 @@ from stressor.measure.workloads.base.search_spec import Answer, AnswerDetails, A
 from stressor.measure.workloads.base.spec import Params
 
 SEARCH_SOURCE = "capacity search"
+CONFIRMING_PURPOSES = frozenset({TrialPurpose.CONFIRM, TrialPurpose.OUTLAST_STALLS})
+FALSE_CONFIRMATION_RATE = 0.05
+"""With enough requests, at most this share of holds have no miss at a level that only just meets the objective."""
 MAX_STALL_CHANCE = 0.01
 """Stalls follow the level if those at random times would all fall into its trials less often than this."""
 _LIMITS = {
@@ -59,8 +59,9 @@ _FAILURE_CODES = {
     RampStopReason.OUT_OF_MEMORY: Code.CAPACITY_OUT_OF_MEMORY,
 }
 """Without an answer, these ends fail the phase. Every other leaves it inconclusive."""
+_DIAGNOSE_ADVICE = "run `stressor diagnose`, and remove the cause before you measure again"
 _FAILURE_ADVICE = {
-    Code.CAPACITY_BELOW_LOWEST_LEVEL: "run `stressor diagnose`, and remove the cause before you measure again",
+    Code.CAPACITY_BELOW_LOWEST_LEVEL: _DIAGNOSE_ADVICE,
     Code.CAPACITY_OUT_OF_MEMORY: "check that the node and its pods have recovered before you run the phase again",
 }
 
@@ -93,7 +94,10 @@ def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
         limit = details.limit or answer.limit
         summary = _summarize_answer(phase, ramp, answer, component, details)
         verdict = Verdict.PASS
-        measured = details.measured or f"confirmed {format_level(ramp, list_confirmations(phase)[0].level)}"
+        holds = list_confirmations(phase)
+        is_saturated = any(hold.is_saturated for hold in holds)
+        amount = format_amount(answer.carried, ramp.unit) if is_saturated else format_level(ramp, holds[0].level)
+        measured = details.measured or f"confirmed {amount}"
         carried, exceeded, limited_by = answer.carried, limit.exceeded, limit.limited_by
         name = CAPACITY.name.format(unit=spec.metric_unit)
         measurements = (Measurement(name, carried, SEARCH_SOURCE, n=summary.sent), *measurements)
@@ -166,12 +170,23 @@ def _describe_refutation(phase: PhaseEvidence) -> str:
     return outage or _describe_idle_problem(phase)
 
 
+def _list_final_checks(phase: PhaseEvidence) -> list[SearchTrial]:
+    """Return the checks of the idle cluster after the last load. A watch between two levels is none of them."""
+    checks = []
+    for trial in phase.trials:
+        if trial.purpose is TrialPurpose.IDLE_AFTER:
+            checks.append(trial)
+        else:
+            checks.clear()
+    return checks
+
+
 def _describe_idle_problem(phase: PhaseEvidence) -> str:
-    checks = [trial for trial in phase.trials if trial.purpose is TrialPurpose.IDLE_AFTER]
+    checks = _list_final_checks(phase)
     if not checks:
         is_skipped = phase.ramp_stop is not None and phase.ramp_stop.skips_idle_check
-        return "" if is_skipped and phase.has_later_good_trial else "the idle cluster was not checked after the search"
-    # A second try forgives a few misses, but not an outage, whichever level ran last.
+        return "" if is_skipped and phase.has_later_good_check else "the idle cluster passed no check after the search"
+    # Credit forgives a few misses, but not an outage, whichever level ran last.
     problem = describe_outage_during(phase, (checks[0].from_s, checks[-1].to_s))
     if checks[-1].is_good and not problem:
         return ""
@@ -179,10 +194,24 @@ def _describe_idle_problem(phase: PhaseEvidence) -> str:
 
 
 def list_confirmations(phase: PhaseEvidence) -> list[SearchTrial]:
-    """Return the good full-length trials that the answer rests on."""
+    """Return the holds of the answer whose load ran to its end, and so has a result."""
+    return [trial for trial in _list_holds(phase) if trial.is_good]
+
+
+def _list_holds(phase: PhaseEvidence) -> list[SearchTrial]:
+    """Return the holds that the answer rests on, with those that a stall ended."""
     level = None if phase.ramp_stop is None else phase.ramp_stop.confirmed_level
-    good_trials = list_good_trials_since_miss(phase.trials, level)
-    return [trial for trial in good_trials if trial.purpose in CONFIRMING_PURPOSES]
+    holds: list[SearchTrial] = []
+    for trial in phase.trials:
+        if trial.level != level:
+            continue
+        if trial.credit is not None:
+            holds += [] if trial.is_pace_suspected or trial.outcome is TrialOutcome.INVALID else [trial]
+        elif trial.outcome is TrialOutcome.MISSED or trial.is_transient:
+            holds.clear()  # Without credit, a level started anew after a miss.
+        elif trial.is_good:
+            holds.append(trial)
+    return [trial for trial in holds if trial.purpose in CONFIRMING_PURPOSES]
 
 
 def find_limit_trial(phase: PhaseEvidence) -> SearchTrial | None:
@@ -203,7 +232,7 @@ def _can_chance_explain_stalls(phase: PhaseEvidence, limit: SearchTrial) -> bool
     """A fill has few trials, and each is long. A cluster that stalls by itself can fail several of them."""
     ramp = phase.ramp
     # A self-paced fill writes to the API all the time, so its stalls are the API's limit.
-    if ramp is None or ramp.rules is None or not is_fill(ramp) or ramp.rules.is_self_paced:
+    if ramp is None or ramp.rules is None or ramp.stride > 1 or ramp.rules.is_self_paced:
         return False
     stalled = [trial for trial in phase.trials if trial.has_stall and not trial.is_pace_suspected]
     if limit.is_transient and any(trial.level < limit.level for trial in stalled):
@@ -222,9 +251,12 @@ def _find_answer(phase: PhaseEvidence, component: LimitingComponent) -> Answer |
     ended_by, limit_trial = _LIMITS[stop.reason], find_limit_trial(phase)
     is_bounded = ended_by in CLUSTER_LIMITS and not _is_limit_a_disturbance(phase)
     exceeded = limit_trial.value if limit_trial is not None and is_bounded else None
-    limited_by = "" if limit_trial is None else limit_trial.detail or limit_trial.shortfall
-    confirmations = list_confirmations(phase)
-    achieved = [trial.achieved for trial in confirmations if trial.achieved is not None]
+    limited_by = "" if limit_trial is None else limit_trial.detail or limit_trial.shortfall or stop.detail
+    confirmations, achieved = _list_holds(phase), []
+    for trial in list_confirmations(phase):
+        if trial.achieved is not None:
+            # Requests that a bounded generator could not send would have queued at a real client.
+            achieved.append(round(SERVED_SHARE * trial.achieved, 1) if trial.is_saturated else trial.achieved)
     has_totals = all(trial.total_sent is not None and trial.total_missed is not None for trial in confirmations)
     return Answer(
         carried=min((confirmations[0].value, *achieved)),
@@ -238,7 +270,7 @@ def _find_answer(phase: PhaseEvidence, component: LimitingComponent) -> Answer |
 def _summarize_answer(
     phase: PhaseEvidence, ramp: Ramp, answer: Answer, component: LimitingComponent, details: AnswerDetails
 ) -> SearchSummary:
-    confirmations, limit = list_confirmations(phase), details.limit or answer.limit
+    confirmations, limit = _list_holds(phase), details.limit or answer.limit
     p99s_s = [trial.p99_s for trial in confirmations if trial.p99_s is not None]
     # 0.2 called a search disturbed only after its long hold. Its trials have no totals.
     counts_stalls = any(trial.total_sent or trial.purpose is TrialPurpose.OUTLAST_STALLS for trial in confirmations)
@@ -309,6 +341,16 @@ def _find_throughputs(trials: Sequence[SearchTrial]) -> tuple[float | None, floa
     return max(served, default=None), rechecks[-1].achieved if rechecks else None
 
 
+def get_provable_share(objective: Objective) -> float:
+    """No number of requests shows 100%, so that is held to the default's share."""
+    return objective.share if objective.share < 1 else DEFAULT_OBJECTIVE.share
+
+
+def count_needed_requests(share: float) -> int:
+    """A share of 99% needs 299 requests without a miss. With fewer, a worse level passes too often."""
+    return math.ceil(math.log(FALSE_CONFIRMATION_RATE, share))
+
+
 def _report_few_requests(phase: PhaseEvidence, summary: SearchSummary) -> list[Finding]:
     """The plan warns of a short `hold` too, but an operator may see only the report."""
     share = get_provable_share(phase.objective)
@@ -329,6 +371,12 @@ def _explain_missing_answer(
     stop = phase.ramp_stop
     if stop is None:
         return None, ["the run ended before the search did"]
+    for check in _list_final_checks(phase):
+        # Without credit, a check was too short to fail a cluster.
+        is_first_fault = stop.reason is not RampStopReason.OUT_OF_MEMORY
+        if check.outcome is TrialOutcome.MISSED and check.credit is not None and is_first_fault:
+            text, advice = f"the cluster misses the objective without load: {check.detail}", _DIAGNOSE_ADVICE
+            return Finding(Verdict.FAIL, text, advice, code=Code.IDLE_OBJECTIVE_MISSED), []
     if stop.confirmed_level is not None:
         return None, [_describe_refutation(phase)]
     if stop.reason not in _FAILURE_CODES:

@@ -76,14 +76,12 @@ class SearchSpec:
     metric_unit: str
     """Completes the name of the metric `CAPACITY`, under which the history has the answer."""
     start: ParamValue | None
-    """None: the search fills the node up to the ceiling. After a miss, its levels are quarters of that."""
+    """None: the search fills the node up to the ceiling. After a miss, each level is a fifth lower."""
     ceiling: ParamValue
     skipped_rises: int = 0
     """Without a written `from`, the search begins this many rises above `start`. It can still go as low."""
-    has_large_rises: bool = False
-    """Whether too much of this load does no harm that outlasts it, so that the search may rise faster."""
     is_self_paced: bool = False
-    """Becomes `SearchRules.is_self_paced`. The lower levels of such a fill are close together, instead of quarters."""
+    """Becomes `SearchRules.is_self_paced`. The lower levels of such a fill are closer together."""
     scale: LoadScale | None = None
     """Replaces the kind's scale when the levels are built, so that a written level keeps its load."""
     fit_params: Callable[[Params, Sequence[UsableResources]], Params] = lambda params, nodes: {}
@@ -93,7 +91,7 @@ class SearchSpec:
     achieved_metric: str = ""
     """The metric of a node's result that gives the load's real size. The answer is never above it."""
     is_rate: bool = False
-    """Whether the answer also gives the throughput before and after its confirmation."""
+    """Whether the answer also gives the highest throughput of its rises."""
     backlog_metric: str = ""
     """The metric that gives the load's mean latency, if the load obeys `controller.capacity.backlog`."""
     margins: tuple[Gate, ...] = ()

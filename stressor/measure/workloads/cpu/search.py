@@ -129,7 +129,6 @@ SEARCH = SearchSpec(
     start="25%",
     ceiling="100%",
     skipped_rises=2,
-    has_large_rises=True,
     achieved_metric=cpu_stress.BUSY_CORES_METRIC,
     fit_params=fit_request,
     find_details=find_details,

@@ -3,6 +3,7 @@
 DNS is reached through a Service, and a Service through the pod network.
 """
 
+import math
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
@@ -13,6 +14,7 @@ from stressor.base.common.text import format_name_list
 from stressor.base.model.outcomes import LoadResult, Verdict
 from stressor.base.model.plans import StepPart
 from stressor.measure.workloads.base.analysis import POLICIES_TOPIC
+from stressor.measure.workloads.base.requests import CHANCE_DEVIATIONS
 from stressor.measure.workloads.base.soak_part import PartEvidence, PartResult
 from stressor.measure.workloads.service_traffic import spec
 
@@ -30,8 +32,9 @@ class Tally:
     def __add__(self, other: Tally) -> Tally:
         return Tally(self.bad + other.bad, self.sent + other.sent)
 
-    def exceeds(self, ratio: float) -> bool:
-        return self.bad >= MIN_ERRORS and self.bad > ratio * self.sent
+    def exceeds(self, ratio: float, deviations: float = 0.0) -> bool:
+        allowed = ratio * self.sent
+        return self.bad >= MIN_ERRORS and self.bad > allowed + deviations * math.sqrt(allowed)
 
 
 @dataclass(slots=True)
@@ -91,8 +94,9 @@ def _was_serving(part: StepPart, server: LoadResult | None, client: LoadResult) 
 
 
 def _select_failed[K](tallies: Mapping[K, Tally], ratio: float = MAX_ERROR_RATIO) -> dict[K, Tally]:
-    """The limit applies to each, so that many healthy nodes cannot hide a broken one, and to all together."""
-    failed = {key: tally for key, tally in tallies.items() if tally.exceeds(ratio)}
+    """The limit applies to all together. Many healthy nodes must not hide a broken one, so one alone fails too if it
+    exceeds the limit by more than chance explains."""
+    failed = {key: tally for key, tally in tallies.items() if tally.exceeds(ratio, CHANCE_DEVIATIONS)}
     if not failed and sum(tallies.values(), Tally()).exceeds(ratio):
         return {key: tally for key, tally in tallies.items() if tally.bad}
     return failed

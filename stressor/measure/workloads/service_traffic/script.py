@@ -9,6 +9,7 @@ grace period. Each pod serves the time that it has left, and its clients stop be
 
 After a failed request, a small one goes straight to the pod. If that fails too, the cause is the pod network, and not
 the Service or the packets' size. A large request has large headers, so that it tests both directions.
+A request is due each second. Those that a check misses between two failures count as failed too.
 
 A lookup's process is a zombie until awk closes its pipe, so the kernel still tells how long it waited for a CPU.
 That time is not DNS's. Five loops share the lookups. The lookups that a loop misses while it waits count only if those
@@ -60,22 +61,23 @@ read_pod_end() {
 }
 
 check_pod() {
-    check=$1 request=$2 pod=$3 until=$end pod_end= has_passed= count=0 failed=0 unreachable=0
+    check=$1 request=$2 pod=$3 until=$end pod_end= has_passed= failed_at= count=0 failed=0 unreachable=0
     while [ "$now" -lt "$until" ]; do
-        next=$((now + 100))
+        next=$((now + 100)) weight=$(((now - ${failed_at:-$now}) / 100)) failed_at=$now
+        [ "$weight" -gt 0 ] || weight=1
         if [ -z "$pod_end" ] && ! read_pod_end; then
-            unreachable=$((unreachable + 1))
+            unreachable=$((unreachable + weight))
         elif [ "$now" -ge "$until" ]; then
             break
         elif $request; then
             [ -n "$has_passed" ] || [ "$now" -gt "$grace_end" ] || count=0 failed=0 unreachable=0
-            has_passed=yes
+            has_passed=yes failed_at= weight=1
         elif fetch "$pod" left >/dev/null; then
-            failed=$((failed + 1))
+            failed=$((failed + weight))
         else
-            unreachable=$((unreachable + 1))
+            unreachable=$((unreachable + weight))
         fi
-        count=$((count + 1))
+        count=$((count + weight))
         sleep_until "$next"
     done
     printf '{"check":"%s","sent":%d,"failed":%d,"unreachable":%d}\n' "$check" "$count" "$failed" "$unreachable"

@@ -22,7 +22,6 @@ from stressor.base.model.plans import (
 from stressor.base.model.signals import Comparison, Sample
 from stressor.engine.controller import schedule
 from stressor.engine.controller.capacity.rule import NextTrial, choose_next_trial
-from stressor.engine.controller.capacity.trial_limits import compute_trial_s
 from stressor.engine.controller.gate_margin import build_margin_monitors, check_margins
 from stressor.engine.controller.persistent import PersistentMap
 from stressor.load.plan.overview import render_risks
@@ -69,8 +68,9 @@ def run_search(phase, capacity_per_s):
     while isinstance(choice := choose_next_trial(ramp, phase.hold_s, trials), NextTrial):
         value = ramp.levels[choice.level].value
         outcome = TrialOutcome.GOOD if value <= capacity_per_s else TrialOutcome.MISSED
-        trials.append(SearchTrial(choice.purpose, choice.level, value, outcome, achieved=value, step=len(trials)))
-    requests = sum(trial.value * compute_trial_s(trial.purpose, phase.hold_s) for trial in trials)
+        trial = SearchTrial(choice.purpose, choice.level, value, outcome, achieved=value, step=len(trials))
+        trials.append(replace(trial, held_s=choice.length_s, credit={"cp-1": choice.length_s}))
+    requests = sum(trial.value * trial.held_s for trial in trials)
     trials.append(SearchTrial(TrialPurpose.IDLE_AFTER, IDLE_LEVEL, 0.0, TrialOutcome.GOOD))
     evidence = build_phase(phase.kind, [build_step(0, phase.nodes, plan.steps[0].params)])
     evidence = replace(evidence, ramp=ramp, ramp_stop=choice, trials=tuple(trials))

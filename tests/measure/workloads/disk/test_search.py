@@ -63,7 +63,8 @@ def test_throttled_device_is_found_from_below(plan_phase, true_iops):  # noqa: F
     while isinstance(choice := choose_next_trial(ramp, 120.0, trials), NextTrial):
         offered = ramp.levels[choice.level].value
         outcome = TrialOutcome.GOOD if true_iops >= rate_limit.limit * offered else TrialOutcome.MISSED
-        trials.append(SearchTrial(choice.purpose, choice.level, offered, outcome, achieved=min(offered, true_iops)))
+        trial = SearchTrial(choice.purpose, choice.level, offered, outcome, achieved=min(offered, true_iops))
+        trials.append(replace(trial, credit={"cp-a": choice.length_s}))
     assert choice.reason is RampStopReason.BRACKETED
     assert trials[-1].level == choice.confirmed_level
     assert 0.85 * true_iops <= trials[-1].achieved <= true_iops

@@ -12,6 +12,9 @@ from stressor.measure.report.results.assessment.model import ClusterFix
 from stressor.measure.report.results.assessment.observations import get_test_name
 from stressor.measure.report.results.assessment.rules import has_undeclared_hypervisors
 
+_FULLY_LINKED_WORKERS = 3
+"""In a ring of so many, each is the neighbour of all others."""
+
 
 def describe_scope(evidence: Evidence, hold: Hold | None, fixes: Sequence[ClusterFix]) -> Iterator[str]:
     requirements = evidence.requirements
@@ -34,7 +37,7 @@ def describe_scope(evidence: Evidence, hold: Hold | None, fixes: Sequence[Cluste
             " It ran no pods with the required requests, and did not test DNS or Services."
         )
     if hold:
-        yield from _describe_unloaded_workers(evidence, hold)
+        yield from _describe_untested_workers(evidence, hold)
     searches = [phase.result for phase in evidence.answers if phase.result.search]
     if names := [get_test_name(search.kind) for search in searches if search.verdict is Verdict.UNKNOWN]:
         yield f"No headroom is known where a search gave no answer: {format_name_list(dict.fromkeys(names))}."
@@ -52,11 +55,15 @@ def describe_scope(evidence: Evidence, hold: Hold | None, fixes: Sequence[Cluste
         yield f"Problems that do not rule out READY: {count}, listed among the fixes."
 
 
-def _describe_unloaded_workers(evidence: Evidence, hold: Hold) -> Iterator[str]:
+def _describe_untested_workers(evidence: Evidence, hold: Hold) -> Iterator[str]:
     if any(delivery.is_sample for delivery in hold.need.deliveries):
         yield "A sample of the workers held the need at its density, and the rest is computed."
     elif (unloaded := len(evidence.need.workers) - hold.need.workers) > 0:
         yield f"Workers that carried no load, and were not tested: {unloaded} of {len(evidence.need.workers)}."
+    if hold.need.workers == 1:
+        yield "One worker carried the load, so no traffic between nodes was tested."
+    elif hold.need.workers > _FULLY_LINKED_WORKERS:
+        yield "Traffic went around a ring of the workers, and not between every pair."
 
 
 def _describe_unchecked_leaks(evidence: Evidence) -> str:

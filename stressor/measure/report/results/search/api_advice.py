@@ -4,15 +4,16 @@ import math
 from dataclasses import dataclass, replace
 
 from stressor.base.common.results import Capacity
-from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary
+from stressor.base.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
 from stressor.base.common.units import format_amount, parse_quantity, try_parse_size
 from stressor.base.model.plans import Plan, Ramp, RampStopReason, Step
-from stressor.engine.controller.capacity.trial_limits import compute_trial_s
+from stressor.engine.controller.capacity.credit import compute_shortest_s
 from stressor.engine.journal.reader import Journal
 from stressor.engine.journal.records import RecordKind
 from stressor.engine.signals.etcd import DB_SIZE_SIGNAL
 from stressor.measure.report.replay.run import replay_journal
 from stressor.measure.workloads.api_distributed import budget, spec
+from stressor.measure.workloads.base.search_result import CONFIRMING_PURPOSES
 from stressor.safety.cluster.config_snapshot import ConfigTopic, deserialize_snapshot
 
 CEILING_FACTOR = 4
@@ -44,7 +45,8 @@ def find_api_limit(capacity: Capacity, search: SearchSummary, ramp: Ramp, step: 
     if search.stop_reason is RampStopReason.ETCD_SPACE:
         return ApiLimit.ETCD_QUOTA
     if search.stop_reason is RampStopReason.STEP_LIMIT and load_budget is not None and search.last_load is not None:
-        used = sum(trial.value * compute_trial_s(trial.purpose, step.hold_s) for trial in search.trials)
+        rise_s = compute_shortest_s(TrialPurpose.RISE, step.hold_s)
+        used = sum(t.value * (step.hold_s if t.purpose in CONFIRMING_PURPOSES else rise_s) for t in search.trials)
         if used + search.last_load * step.hold_s > load_budget:
             return ApiLimit.ETCD_QUOTA
     return None

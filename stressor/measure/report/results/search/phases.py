@@ -95,7 +95,7 @@ def _set_aside_expected_misses(
     for trial in loaded:
         if trial.level > highest_good or not trial.has_stall:
             spans.append((anchor_unix_s + trial.from_s, anchor_unix_s + trial.to_s))
-    checks_s = [trial.from_s for trial in search.trials if trial.purpose is TrialPurpose.IDLE_AFTER]
+    checks_s = [t.from_s for t in search.trials if t.purpose is TrialPurpose.IDLE_AFTER and t.from_s >= loaded[-1].to_s]
     idle_from_unix_s = anchor_unix_s + min(checks_s, default=math.inf)
     expected, others = [], []
     for period in requests.periods:

@@ -73,7 +73,7 @@ def build_answer(search: SearchProgress) -> Capacity | None:
     )
     evidence = replace(evidence, trials=tuple(search.trials), has_probe_writes=search.judged is RequestType.WRITES)
     # The answer is provisional, so it need not wait for the next search.
-    result = evaluate_search(replace(evidence, has_later_good_trial=True), workload.search)
+    result = evaluate_search(replace(evidence, has_later_good_check=True), workload.search)
     return result.capacity if result.verdict is Verdict.PASS else None
 
 

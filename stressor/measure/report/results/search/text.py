@@ -1,5 +1,7 @@
 """A capacity search's answer and trials in words. The same words serve every report format and the live screen."""
 
+from collections.abc import Sequence
+
 from stressor.base.common.request_results import RequestType
 from stressor.base.common.results import Capacity
 from stressor.base.common.search_results import (
@@ -7,9 +9,11 @@ from stressor.base.common.search_results import (
     SearchLimit,
     SearchSummary,
     SearchTrial,
+    Stall,
     TrialOutcome,
     TrialPurpose,
 )
+from stressor.base.common.text import format_elapsed
 from stressor.base.common.units import format_amount, format_duration, format_number
 from stressor.base.model.signals import HEALTH_SIGNAL
 from stressor.measure.workloads.base.pod_fill import STUCK_AFTER_S
@@ -154,7 +158,17 @@ def describe_confirmation(capacity: Capacity, search: SearchSummary) -> str:
     for trial in search.trials:
         if trial.purpose is TrialPurpose.RECHECK and not trial.is_good:
             clauses.append(f"afterwards at {format_amount(trial.value, capacity.unit)}, {trial.detail}")
-    return "; ".join(filter(None, (*clauses, *_list_conditions(search))))
+    clauses += _list_conditions(search)
+    for trial in search.trials:
+        if trial.stalls:
+            load = "without load" if trial.step is None else f"under {format_amount(trial.value, capacity.unit)}"
+            clauses.append(f"{_describe_stalls(trial.stalls)} {load}")
+    return "; ".join(filter(None, clauses))
+
+
+def _describe_stalls(stalls: Sequence[Stall]) -> str:
+    times = (f"for {stall.length_s:.0f} s at {format_elapsed(stall.from_s)}" for stall in stalls)
+    return f"stalled {', '.join(times)}" if stalls else ""
 
 
 def list_answer_caveats(search: SearchSummary) -> list[str]:
@@ -226,5 +240,5 @@ def describe_trial(trial: SearchTrial, unit: str) -> str:
             clauses.append(f"{requests} on {trial.server} in {trial.held_s:.0f} s, p99 {p99}")
         else:
             clauses.append(f"{requests} in {trial.held_s:.0f} s, p99 {p99} on {trial.server}")
-    clauses += filter(None, (trial.detail, trial.shortfall))
+    clauses += filter(None, (trial.detail, trial.shortfall, _describe_stalls(trial.stalls)))
     return "; ".join(clauses)
