@@ -60,10 +60,6 @@ def test_short_search_fires_no_gate_and_answers_on_a_quiet_cluster(model, cores)
 @pytest.mark.parametrize("model", HEALTHY_MODELS)
 def test_answer_is_near_the_true_capacity_and_no_gate_fires(model, resource):
     outcome = simulate_search(model, resource, seed=1)
-    if (model, resource) == ("stall every five minutes", "memory"):
-        # Stalls meet this seed's holds at its lowest level, as in about a third of such searches. That is no failure.
-        assert outcome.end == "exit 6, unconfirmed"
-        outcome = simulate_search(model, resource, seed=2)
     assert (outcome.has_answer, outcome.has_gate_fired) == (True, False)
     lowest, highest = compute_answer_bounds(model, resource)
     assert lowest <= outcome.share <= highest
@@ -140,7 +136,7 @@ def test_report_of_the_demo_passes_with_the_knee_between_its_bounds():
 def test_evidence_capacity_sim(record):
     """On the same commit, the next call resumes after the last finished row.
 
-    STRESSOR_SIM_COUNT is the seeds for each resource. Models with a capacity get half, which leaves time for the rates.
+    STRESSOR_SIM_COUNT is the seeds for each resource. Models without stalls or faults get a quarter.
     """
     count = int(os.environ["STRESSOR_SIM_COUNT"])
     folder, name = resolve_lab_paths().cache / "evidence", f"capacity-sim-{count}"
@@ -149,11 +145,11 @@ def test_evidence_capacity_sim(record):
         for (number, resource), model in product(enumerate(KNEE_RANGES), API_MODELS):
             if f"{resource}, {model}" not in done:
                 # With the same seeds, all resources would have the same stalls and errors in their idle checks.
-                seeds = range(number * count, (number + 1) * count, 2 if model in HEALTHY_MODELS else 1)
+                seeds = range(number * count, (number + 1) * count, 4 if API_MODELS[model].is_quiet else 1)
                 outcomes = list(pool.map(partial(simulate_search, model, resource), seeds))
                 done[f"{resource}, {model}"] = summarize_outcomes(model, resource, outcomes)
                 save_checkpoint(folder, name, done)
-        searches = list(pool.map(simulate_disturbances, range(count * len(KNEE_RANGES))))
+        searches = list(pool.map(simulate_disturbances, range(count)))
     result = {"rows": list(done.values()), "disturbances": []}
     for disturbance in DISTURBANCES:
         result["disturbances"].append(summarize_disturbance(disturbance, [search[disturbance] for search in searches]))

@@ -107,8 +107,16 @@ def search_memory(api, is_stall_due):
 
 
 @pytest.mark.slow
+def test_two_stalls_cost_time_and_are_listed():
+    result = search_memory(ApiModel(Curve.FLAT), lambda sim: int(sim.at_s) in (130, 230))
+    assert result.capacity.carried == 3 * GIB
+    stalls = [stall for trial in result.capacity.search.trials for stall in trial.stalls]
+    assert [stall.from_s for stall in stalls] == [pytest.approx(130, abs=1), pytest.approx(230, abs=1)]
+
+
+@pytest.mark.slow
 def test_i12_memory_is_not_named_as_the_cause_of_stalls_that_come_at_any_time():
-    result = search_memory(ApiModel(Curve.FLAT), lambda sim: 130 <= sim.at_s < 132 or 230 <= sim.at_s < 232)
+    result = search_memory(ApiModel(Curve.FLAT), lambda sim: int(sim.at_s) in (60, 120, 180, 240, 300, 900))
     assert result.capacity.carried < 3 * GIB
     assert (result.capacity.exceeded, describe_limit(result)) == (None, "")
     assert "need not come from this load" in build_resource_line(result).detail

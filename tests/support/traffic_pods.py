@@ -40,6 +40,8 @@ def serve_peer(fault: str, address: str, left_s: float) -> None:
             age_s = time.monotonic() - start_s
             is_service = self.headers["Host"].startswith("127.0.0.3")
             is_broken = {"cut": True, "large": self.path == "/large", "service": is_service}.get(fault, False)
+            if fault == "hang" and age_s > 2.5:
+                time.sleep(3)
             if is_broken or not 1 < age_s < left_s:
                 return
             self.send_response(200)

@@ -183,6 +183,12 @@ def lay_out(workers, loaded, pods, slots=110):
     return add_pod_layout(phase, [Worker(name, (16.0, 2**36), free) for name in names]).params
 
 
+def test_i12_too_few_addresses_do_not_lower_the_default_pods():
+    phase = Phase("soak", "soak", ("w0",), 300.0, 420.0, params={"churn_per_s": 0.2})
+    params = add_pod_layout(phase, [Worker("w0", (16.0, 2**36), FreeResources(16.0, 2**36, 110, 12))]).params
+    assert (params[need_params.NEEDED_PODS], count_pods_by_node(params)) == (30, {"w0": 30})
+
+
 def test_beyond_500_pods_whole_workers_are_a_sample_at_the_same_density():
     params = lay_out(workers=100, loaded=100, pods=4000)
     assert (list(count_pods_by_node(params).values()), params[need_params.FEWER_PODS]) == ([40] * 12, "sample")

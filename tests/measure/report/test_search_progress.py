@@ -139,8 +139,9 @@ def test_progress_has_few_lines_and_each_answer_before_the_next_search():
     cpu, memory = (phase.capacity for phase in build_search_report("limited").phases)
     answer = next(n for n, line in enumerate(lines) if f"ANSWER cpu (provisional): {cpu.carried:g} cores" in line)
     assert not any("search memory" in line for line in lines[:answer])
-    # One line for each trial, and at most eight around each search.
-    assert len(lines) <= len(cpu.search.trials) + len(memory.search.trials) + 2 * 8
+    # One line for each trial, one for its early end, and at most eight around each search.
+    trials = (*cpu.search.trials, *memory.search.trials)
+    assert len(lines) <= len(trials) + sum(not trial.is_good for trial in trials) + 2 * 8
     assert not miss_lines
 
 

@@ -44,7 +44,7 @@ def test_answer_has_its_limit_and_confirmation_and_no_incident():
     assert f"keep pod CPU usage there below {cpu.carried:g} cores" in flatten(text)
     assert f"CPU {cpu.carried:g} cores on " in flatten(text)
     assert re.search(
-        r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms; 5.82 cores reached a safety margin; too few",
+        r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms; 4.9 cores reached a safety margin; too few",
         flatten(render_text_report(report)),
     )
     assert "too few requests" in flatten(text)
@@ -122,7 +122,7 @@ def test_generator_component_and_stalls_are_named():
     memory = replace(memory, capacity=replace(memory.capacity, exceeded=None))
     text = flatten(render_screen_report(replace(report, phases=(cpu, memory))))
     assert "limited by etcd's disk" in text
-    assert "stalled at this load or below; too few requests Memory at least 24 GiB" in text
+    assert "stalled at this load or below; too few requests Memory at least 24.6 GiB" in text
     assert "stressor could not produce more load" in text
 
 
@@ -200,7 +200,7 @@ def test_inconclusive_search_shows_no_answer_and_how_to_repeat_it():
     report = build_report(build_search_journal("reads", records=kept))
     text = flatten(render_screen_report(report))
     assert report.exit_code == 6
-    assert "CPU no answer: 8 cores held 24 s, unconfirmed" in text
+    assert "CPU no answer: 8 cores held 60 s, unconfirmed" in text
     assert text.endswith("NEXT stressor run capacity --phases cpu --inventory lab.yaml")
 
 

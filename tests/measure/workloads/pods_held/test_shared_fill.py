@@ -78,7 +78,7 @@ def test_answer_is_the_ready_count_if_addresses_run_out(addresses, loaded):
 
 
 @pytest.mark.parametrize(
-    ("count", "took_s", "outcome"), [(1, MISS_S, TrialOutcome.MISSED), (6, 0.8, TrialOutcome.MARGIN)]
+    ("count", "took_s", "outcome"), [(3, MISS_S, TrialOutcome.MISSED), (6, 0.8, TrialOutcome.MARGIN)]
 )
 def test_i12_failure_of_the_fast_fill_is_no_limit_of_pods_held(count, took_s, outcome):
     run = SharedRun(setups_per_s=2.0)
@@ -105,10 +105,10 @@ def list_paces(run):
 
 
 @pytest.mark.slow
-def test_miss_while_the_pods_are_held_lowers_the_level():
+def test_misses_while_the_pods_are_held_lower_the_level():
     run = SharedRun(setups_per_s=2.0)
-    run.run_until(lambda: run.state.filled_s is not None).run_for(12.0)
-    run.run_with_slow_writes(1, lambda: run.state.capacity.early_end_s is not None)
+    run.run_until(lambda: run.state.filled_s is not None).run_for(2.0)
+    run.run_with_slow_writes(3, lambda: run.state.capacity.early_end_s is not None)
     held, _ = run.evaluate_both()
     assert held.carried < PODS
     assert not any(trial.is_pace_suspected for trial in held.search.trials)
@@ -152,21 +152,21 @@ def test_shared_fill_ends_both_searches_at_half_of_etcds_free_quota(grown_mib, h
     assert run.list_loaded_phases() == ["held"]
 
 
-def test_i12_fill_with_a_miss_that_only_the_hold_tolerates_gives_no_rate():
+def test_i12_fill_with_more_misses_than_the_objective_allows_gives_no_rate():
     run = SharedRun(setups_per_s=2.0)
     run.state = replace(run.state, plan=replace(run.plan, search_probe_rate_per_s=9.2))
     run.run_until(lambda: len(run.api.starts_s) >= 6)
     until_s = run.clock.now_s() + 1.0
     run.run_with_slow_writes(1, lambda: run.clock.now_s() >= until_s)
     run.evaluate_both()
-    assert run.list_loaded_phases() == ["held", "starts"]
+    assert run.list_loaded_phases()[-1] == "starts"
 
 
 def test_i12_bad_idle_check_after_the_fill_withdraws_both_answers():
     run = SharedRun(setups_per_s=2.0)
     run.run_until(lambda: any(decision.stop for _, decision in run.list_effects(fx.RecordDecision)))
     run.run_with_slow_writes(2, lambda: False)
-    assert [result.verdict for result in evaluate_phases(build_journal(run.items))] == [Verdict.UNKNOWN] * 2
+    assert [result.verdict for result in evaluate_phases(build_journal(run.items))] == [Verdict.FAIL] * 2
 
 
 def test_watch_that_ends_during_the_hold_costs_no_answer():

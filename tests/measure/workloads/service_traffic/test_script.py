@@ -28,6 +28,7 @@ FAULTS = ("dns_failed", "dns_slow", "service_failed", "service_unreachable", "po
         ("service", ["service_failed"]),
         ("large", ["pod_0_failed"]),
         ("cut", ["service_unreachable", "pod_0_unreachable"]),
+        ("hang", ["service_unreachable", "pod_0_unreachable"]),
     ],
 )
 def test_script_counts_only_the_planted_fault(scenario, expected):

@@ -221,10 +221,11 @@ def _describe_outcome(trial: SearchTrial) -> str:
 
 def describe_unconfirmed(capacity: Capacity, search: SearchSummary) -> str:
     """Name the highest good level of a search without an answer; "" if it had none."""
-    held_s = [trial.held_s for trial in search.trials if trial.is_good and trial.value == search.unconfirmed]
-    if search.unconfirmed is None or not held_s:
+    good = [trial for trial in search.trials if trial.is_good and trial.value == search.unconfirmed]
+    if search.unconfirmed is None or not good:
         return ""
-    return f"{format_amount(search.unconfirmed, capacity.unit)} held {held_s[-1]:.0f} s, unconfirmed"
+    held_s = sum(trial.held_s for trial in good if trial.purpose is TrialPurpose.CONFIRM) or good[-1].held_s
+    return f"{format_amount(search.unconfirmed, capacity.unit)} held {held_s:.0f} s, unconfirmed"
 
 
 def describe_trial(trial: SearchTrial, unit: str) -> str:
