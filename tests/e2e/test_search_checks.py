@@ -86,13 +86,11 @@ def test_pod_that_starts_after_the_proof_counts_for_the_stop_time():
     assert (end.took_s, end.gone_s) == (1.0, 5.0)
 
 
-def test_misses_of_all_servers_count_together_under_a_probe_budget():
+def test_misses_of_all_servers_count_together():
     slow = tuple(count_by_bucket([1.5]))
     windows = tuple(ProbeWindow(server, ProbeVerb.WRITE, 11, 12, slow) for server in "abc")
     items = [journals.build_event_item(ev.ProbeMeasured(14.0, windows))]
-    pooled = replace(PLAN, search_probe_rate_per_s=3.06)
-    assert measure(items, purpose=TrialPurpose.CONFIRM) == []
-    assert measure(items, plan=pooled, purpose=TrialPurpose.CONFIRM) == [EarlyEnd(STEP.index, None, 8.0, None)]
+    assert measure(items, purpose=TrialPurpose.CONFIRM) == [EarlyEnd(STEP.index, None, 8.0, None)]
 
 
 @pytest.mark.parametrize("start_per_s", [150, 300])

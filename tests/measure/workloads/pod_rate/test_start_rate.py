@@ -193,13 +193,14 @@ def test_fill_is_repeated_more_slowly_if_the_api_misses_its_objective():
 
 
 @pytest.mark.slow
-def test_two_misses_fail_a_fill_that_is_too_short_for_them():
+def test_two_misses_repeat_a_fill_that_is_too_short_for_them():
     run = start_search(ClusterModel(slots=40))
     for pods in (8, 20):
         run.run_until(lambda pods=pods: len(run.api.starts_s) >= pods and run.clock.now_s() % 1 == 0)
         run.writes_s = [1.5] + [0.015] * 5
         run.run_for(1.0).writes_s = [0.015] * 6
-    assert finish(run).capacity.search.trials[1].outcome is TrialOutcome.MISSED
+    fills = [trial for trial in finish(run).capacity.search.trials if trial.step is not None]
+    assert [(fill.total_missed, fill.level) for fill in fills] == [(2, fills[0].level), (0, fills[0].level)]
 
 
 @pytest.mark.slow

@@ -51,10 +51,10 @@ def fill_one_node(hold_s=20.0, **model):
 
 
 def miss_during_fill():
-    """Return a search that has begun to drain about 30 of its 40 pods."""
+    """Return a search that has begun to drain most of its 40 pods."""
     run = fill_one_node(slots=50)
     run.run_until(lambda: len(run.api.starts_s) == 30)
-    healthy_s, run.writes_s = run.writes_s, [2.0, *run.writes_s[1:]]
+    healthy_s, run.writes_s = run.writes_s, [2.0] * 3 + run.writes_s[3:]
     run.run_until(lambda: run.state.is_draining)
     run.writes_s = healthy_s
     return run
@@ -148,14 +148,13 @@ def miss_writes(run, counts):
     [
         ((4,), (), TrialOutcome.GOOD),
         ((4,), (4, 1), TrialOutcome.GOOD),
-        ((4, 3), (), TrialOutcome.MISSED),
-        ((), (1, 1, 1), TrialOutcome.MISSED),
-        ((), (3, 3), TrialOutcome.MISSED),
-        ((), (6, 1), TrialOutcome.MISSED),
+        ((), (1, 1, 1), TrialOutcome.GOOD),
+        ((), (6, 6), TrialOutcome.MISSED),
+        ((), (1,) * 9, TrialOutcome.MISSED),
     ],
 )
 @pytest.mark.slow
-def test_compaction_that_stays_within_the_objective_needs_no_second_fill(in_fill, in_hold, outcome):
+def test_held_pods_stay_through_a_stall_and_pay_for_it(in_fill, in_hold, outcome):
     run = fill_one_node(120.0, slots=25)
     run._start_plan(replace(run.plan, search_probe_rate_per_s=9.2), run.api.model, ("n1", "n2"))
     run.run_until(lambda: len(run.api.starts_s) == 3)
@@ -163,16 +162,18 @@ def test_compaction_that_stays_within_the_objective_needs_no_second_fill(in_fill
     run.run_until(lambda: run.state.filled_s is not None or run.state.is_draining).run_for(5.0)
     miss_writes(run, in_hold)
     (phase,) = collect_evidence(build_journal(run.run_to_end().items))
-    first, *later = (trial for trial in phase.trials if trial.step is not None)
+    first, *_ = (trial for trial in phase.trials if trial.step is not None)
     assert (first.outcome, first.total_missed) == (outcome, sum(in_fill) + sum(in_hold))
-    assert bool(later) is (outcome is TrialOutcome.MISSED)
+    assert first.held_s == 120.0
+    assert sum(first.credit.values()) == pytest.approx(20 + 120 - 18.1 * first.total_missed, abs=5)
 
 
 @pytest.mark.slow
 def test_69_pods_are_filled_held_in_full_and_drained_within_five_minutes():
-    run = fill_one_node(120.0, slots=87, setups_per_s=1.0, teardown_s=2.0).run_to_end()
+    run = fill_one_node(120.0, slots=87, setups_per_s=1.0, teardown_s=2.0)
+    run.run_until(lambda: any(item.trial and item.trial.step == 0 for _, item in run.list_effects(fx.RecordDecision)))
     (phase,) = collect_evidence(build_journal(run.items))
-    (trial,) = (trial for trial in phase.trials if trial.step is not None)
+    trial = next(trial for trial in phase.trials if trial.step is not None)
     assert (trial.achieved, trial.held_s) == (69, 120.0)
     held = phase.steps[0].held
     assert max(run.api.starts_s) <= held.from_s == trial.to_s - 120.0
