@@ -56,7 +56,7 @@ BAD_VALUES = {
     "Saturating API load from pods": ("rounds", [{"pods": 89, "monitored": 100, "alone": 100}]),
     "Load beside the etcd leader": ("runs", "idle", 0, "low", 1.1),
     "Runs on a healthy lab": ("smoke", "exit_codes", [99]),
-    "The suite staging-full": ("exit_code", 99),
+    "The suite staging-full": ("verdict", "CANNOT TELL"),
     "A soak of two hours": ("attempts", -1, "exit_code", 7),
     "Faults during a soak": ("control", "verdict", "fail"),
     "A cluster in use": ("commands", []),

@@ -51,11 +51,11 @@ def test_cpu_rises_from_two_fifths_to_all_cores_by_at_most_the_growth(plan_searc
 
 
 @pytest.mark.parametrize("gib", [4, 30, 512])
-def test_memory_starts_at_its_ceiling_and_can_fall_by_quarters(plan_search, gib):
+def test_memory_starts_at_its_ceiling_and_can_fall_by_fifths(plan_search, gib):
     ramp = plan_search("memory", memory_bytes=gib * GIB)
-    quarters = [0.75 * gib * GIB * number / 4 for number in (1, 2, 3, 4)]
-    assert [level.value for level in ramp.levels] == pytest.approx(quarters, rel=0.01)
-    assert (ramp.stride, ramp.rules.first_level, ramp.fills_memory) == (1, 3, True)
+    amounts = [0.75 * gib * GIB * 0.8**number for number in range(7, -1, -1)]
+    assert [level.value for level in ramp.levels] == pytest.approx(amounts, rel=0.01)
+    assert (ramp.stride, ramp.rules.first_level, ramp.fills_memory) == (1, 7, True)
 
 
 @pytest.mark.parametrize(
