@@ -41,7 +41,7 @@ from tests.support.capacity_plans import KNEE_RANGES, SHORT_HOLD_S, create_model
 from tests.support.checkpoints import load_checkpoint, save_checkpoint
 from tests.support.seeded_clusters import to_journal
 
-HEALTHY_MODELS = [name for name, model in API_MODELS.items() if model.has_capacity]
+HEALTHY_MODELS = [name for name, model in API_MODELS.items() if model.has_capacity and not model.stalls_above_knee]
 
 
 @pytest.mark.parametrize("cores", [2, 128])

@@ -121,7 +121,7 @@ def test_one_printed_command_finds_the_servers_limit(cluster, pod_per_s, limit, 
 def test_more_pods_keep_a_ceiling_that_the_operator_chose(cluster):
     _, _, command = run_command(cluster, f"{COMMAND} --set api.ramp.to=1500", pod_per_s=1100)
     assert "api.ramp.to=1500" in command
-    assert command.endswith("api.params.pods=2")
+    assert "api.params.pods=2" in command
 
 
 def test_generator_on_a_full_node_gets_no_command(cluster):

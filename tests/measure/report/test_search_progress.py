@@ -66,7 +66,7 @@ def sum_by_result(families):
 @pytest.mark.slow
 def test_screen_shows_the_idle_check_the_range_and_earlier_answers():
     cpu, memory = (phase.capacity for phase in build_search_report("limited").phases)
-    confirmation = cpu.search.trials[-2]
+    confirmation = cpu.search.trials[-1]
     assert "PHASE 1/2 cpu  checking the idle cluster" in render_screen(8.0)
     confirming = render_screen(confirmation.to_s - 1)
     assert f"confirming {confirmation.value:g} cores" in confirming

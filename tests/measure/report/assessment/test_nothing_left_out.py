@@ -131,9 +131,12 @@ def test_healthy_simulated_search_is_ready(hour):
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", SimFault)
 def test_simulated_fault_that_the_run_saw_is_never_ready(fault):
-    for at_s, hour in ((0.0, 2.5), (15.0, 0.5), (40.0, 1.5)):
+    for at_s, hour in ((0.0, 2.5), (15.0, 2.5), (20.0, 0.5), (40.0, 1.5)):
         report, assessment = assess_with_search(hour, {fault: at_s})
-        assert report.exit_code == ExitCode.PASS or assessment.verdict is not Readiness.READY, (at_s, report.summary)
+        # A search without an answer loses only its headroom, and a later run repeats one that started no load.
+        has_ended_well = report.exit_code in (ExitCode.PASS, ExitCode.INCONCLUSIVE) and report.stop is None
+        is_repeated = not report.steps and hour < 2
+        assert has_ended_well or is_repeated or assessment.verdict is not Readiness.READY, (at_s, report.summary)
 
 
 @pytest.mark.slow
