@@ -41,7 +41,7 @@ def serve_peer(fault: str, address: str, left_s: float) -> None:
             is_service = self.headers["Host"].startswith("127.0.0.3")
             is_broken = {"cut": True, "large": self.path == "/large", "service": is_service}.get(fault, False)
             if fault == "hang" and age_s > 2.5:
-                time.sleep(3)
+                time.sleep(3)  # Longer than the script's timeout of 2 s, as when packets are dropped.
             if is_broken or not 1 < age_s < left_s:
                 return
             self.send_response(200)

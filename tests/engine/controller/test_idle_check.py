@@ -49,7 +49,7 @@ def test_one_burst_of_errors_only_makes_the_watch_longer():
     assert [stall.length_s for stall in watch.stalls] == [1.0]
 
 
-def test_i12_cluster_that_neither_earns_credit_nor_gets_into_debt_cannot_be_told():
+def test_i12_cluster_that_neither_earns_credit_nor_gets_into_debt_is_inconclusive():
     scenario = start_scenario()
     while not scenario.list_trials():
         scenario.run_seconds(BASELINE_S + 3).run_seconds(1, errors=1).run_seconds(5)

@@ -2,7 +2,7 @@
 after a search.
 
 Each watch must earn its own shortest length. After load, the run must also have its credit. A cluster in debt fails,
-and one that cannot earn enough in time cannot be told. Either way it gets no load, and has no valid answer.
+and one that cannot earn enough in time is inconclusive. Either way it gets no load, and has no valid answer.
 """
 
 import math

@@ -86,12 +86,12 @@ def compute_allowance_per_s(state: RunState, phase: str) -> float:
 def compute_credit(state: RunState, phase: str, earned_s: float, span: Span | None = None) -> Credit:
     """Charge each server for its misses, and for its unmeasured requests during `span`."""
     log, servers = state.capacity.requests, state.search.probe_until_s
-    credit = {}
+    allowance_per_s, credit = compute_allowance_per_s(state, phase), {}
     for server in servers:
         charged = log.servers.get(server, ServerLog()).missed
         if span is not None:
             charged += log.count_server_requests(server, span).unknown
-        credit[server] = round(earned_s - charged * len(servers) / compute_allowance_per_s(state, phase), 3)
+        credit[server] = round(earned_s - charged * len(servers) / allowance_per_s, 3)
     return credit
 
 
@@ -276,7 +276,7 @@ def _add_outcome(
         return replace(trial, outcome=TrialOutcome.INVALID, detail=state.capacity.probe_silence)
     if miss := next(_list_load_misses(state, ramp.rules, trial.value), ""):
         return replace(trial, outcome=TrialOutcome.MISSED, detail=miss, is_transient=trial.has_stall)
-    hold = (trial.to_s - trial.held_s, trial.to_s)
+    hold = _get_hold_span(trial)
     gaps = (*list_load_problems(state), *_list_missing_metrics(state, ramp), *list_probe_gaps(state, running, hold))
     if gaps:
         return replace(trial, outcome=TrialOutcome.INVALID, detail=gaps[0])
@@ -285,7 +285,11 @@ def _add_outcome(
 
 def count_hold_misses(state: RunState, trial: SearchTrial) -> int:
     """Leave out those of the fill or warm-up."""
-    return sum(requests.missed for requests in _count_all_servers(state, (trial.to_s - trial.held_s, trial.to_s)))
+    return sum(requests.missed for requests in _count_all_servers(state, _get_hold_span(trial)))
+
+
+def _get_hold_span(trial: SearchTrial) -> Span:
+    return trial.to_s - trial.held_s, trial.to_s
 
 
 def has_done_harm(state: RunState) -> bool:

@@ -208,7 +208,7 @@ def _list_holds(phase: PhaseEvidence) -> list[SearchTrial]:
         if trial.credit is not None:
             holds += [] if trial.is_pace_suspected or trial.outcome is TrialOutcome.INVALID else [trial]
         elif trial.outcome is TrialOutcome.MISSED or trial.is_transient:
-            holds.clear()  # Without credit, a level started anew after a miss.
+            holds.clear()  # Without credit, a level started again after a miss.
         elif trial.is_good:
             holds.append(trial)
     return [trial for trial in holds if trial.purpose in CONFIRMING_PURPOSES]
